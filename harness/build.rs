@@ -1,10 +1,10 @@
-//! How the program is linked, and which build it is.
+//! Build script: sets linker flags that shorten start-up, and embeds the build id.
 
 use std::env::var;
 use std::path::Path;
 use std::process::Command;
 
-/// What changes the program: the folders of all crates, and the commit.
+/// Paths whose changes affect the binary, and therefore its build id.
 const SOURCES: &[&str] =
     &["src", "Cargo.toml", "../checker", "../nemeses", "../node", "../workloads", "../Cargo.lock"];
 
@@ -14,10 +14,10 @@ fn main() {
     name_build();
 }
 
-/// Otherwise the loader has to correct 55,000 pointers before the first line runs, which takes as long
-/// as judging a small history.
+/// Links the binary as non-PIE. Otherwise the loader applies 55,000 relocations at start-up, which
+/// takes as long as checking a small history.
 ///
-/// This stands here because `cargo install` does not read `.cargo/config.toml`.
+/// The flag is set here because `cargo install` does not read `.cargo/config.toml`.
 fn link_at_fixed_address() {
     let is = |name: &str, value: &str| var(name).is_ok_and(|found| found == value);
     let is_static = var("CARGO_CFG_TARGET_FEATURE")
@@ -28,8 +28,8 @@ fn link_at_fixed_address() {
     }
 }
 
-/// Spares the loader `libgcc_s`, a twentieth of the time of a small check. Only where the system's
-/// own compiler links, and has the archive.
+/// Links `libgcc_eh.a` so that `libgcc_s` need not be loaded, which saves 5 % of a small check.
+/// Applies only to native builds with the default linker, if the archive exists.
 fn link_unwinder_statically() {
     if var("HOST") != var("TARGET") || var("RUSTC_LINKER").is_ok() {
         return;
@@ -44,8 +44,8 @@ fn link_unwinder_statically() {
     }
 }
 
-/// The number of the release and, for optimised programs, the commit. Test programs name no commit, as
-/// each commit would then compile this crate again.
+/// Sets `SQUALL_BUILD` to the version, plus the commit in release builds. Debug builds omit the
+/// commit, because every commit would otherwise recompile this crate.
 fn name_build() {
     let release = var("CARGO_PKG_VERSION").expect("cargo says it");
     let is_optimised = var("PROFILE").is_ok_and(|profile| profile == "release");
@@ -54,8 +54,8 @@ fn name_build() {
     println!("cargo::rustc-env=SQUALL_BUILD={build}");
 }
 
-/// The commit, in 12 digits, with a word behind it if the sources differ from it. `None` outside a
-/// repository that holds this file.
+/// Returns the 12-digit commit hash, with `.changed` appended if the sources are modified. Returns
+/// `None` outside a git repository that tracks this file.
 fn commit() -> Option<String> {
     git(&["ls-files", "--error-unmatch", "build.rs"])?;
     let commit = git(&["rev-parse", "--short=12", "HEAD"])?;
@@ -64,7 +64,7 @@ fn commit() -> Option<String> {
     let places =
         places.into_iter().flatten().filter_map(|name| git(&["rev-parse", "--git-path", &name]));
     for place in places.chain(SOURCES.iter().map(|source| (*source).to_owned())) {
-        // A missing file would have cargo run this each time.
+        // Cargo would rerun the script on every build if a watched file were missing.
         if Path::new(&place).exists() {
             println!("cargo::rerun-if-changed={place}");
         }

@@ -1,9 +1,9 @@
-//! A million writes with their feed events beside a million register operations, from the file to
-//! the verdict as in `squall check`.
+//! Benchmarks a million writes with their feed events against a million register operations, from
+//! the file to the verdict as in `squall check`.
 //!
-//! `cargo bench -p squall-checker --bench feeds` takes some seconds and 400 MB below the temporary
-//! folder. Each history is judged in a process of its own, and the best of five rounds counts. A
-//! wrong verdict fails; a missed goal does not, as it depends on the machine.
+//! `cargo bench -p squall-checker --bench feeds` takes a few seconds and 400 MB in the temporary
+//! directory. Each history is checked in its own process, and the best of five rounds counts. A
+//! wrong verdict fails the benchmark; a missed goal does not, as timing depends on the machine.
 
 use std::env;
 use std::error::Error;
@@ -22,10 +22,10 @@ const CLIENTS: u64 = 10;
 const KEYS: u64 = 101;
 const ROUNDS: usize = 5;
 
-/// The most that the feed may cost, as a multiple of the registers.
+/// Target for the time of the feed history, as a multiple of that of the register history.
 const GOAL: f64 = 2.5;
 
-/// The task of a child process; a file follows.
+/// Argument that makes a child process check the history file named in the next argument.
 const JUDGE: &str = "judge-history";
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
@@ -50,7 +50,7 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-/// The shortest time of each history, in milliseconds.
+/// Returns the best times of the register history and the feed history, in milliseconds.
 fn measure(folder: &Path) -> Result<[f64; 2]> {
     let paths = ["registers.jsonl", "feed.jsonl"].map(|name| folder.join(name));
     write_history(&paths[0], false)?;
@@ -77,8 +77,8 @@ fn judge(path: &Path) -> Result<()> {
     }
 }
 
-/// Operations take effect in the order of their invocations, and each overlaps those of all other
-/// clients. Without a feed, every second one is a read.
+/// Writes a history in which operations take effect in invocation order, and each overlaps those of
+/// all other clients. Without a feed, every second operation is a read.
 fn write_history(path: &Path, has_feed: bool) -> Result<()> {
     let mut out = BufWriter::new(File::create(path)?);
     let feed = r#""type":"feed","process":"w0""#;

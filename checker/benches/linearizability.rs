@@ -1,5 +1,5 @@
-//! A million operations from bytes to verdict: `cargo bench -p squall-checker`. Goal: read and
-//! checked in under 1.5 s of CPU.
+//! Benchmarks reading and checking a million register operations: `cargo bench -p squall-checker`.
+//! The goal is under 1.5 s of CPU time for both steps.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -24,13 +24,13 @@ fn main() {
 
 const OPERATIONS: usize = 1_000_000;
 
-/// What a history looks like.
+/// Parameters of a generated history.
 #[derive(Debug, Clone, Copy)]
 struct Shape {
     clients: usize,
     keys: usize,
     unknown_percent: u32,
-    /// Whether one read half-way sees a value of long ago.
+    /// Whether one read half-way through returns a long-overwritten value.
     stale: bool,
 }
 
@@ -52,8 +52,8 @@ const SHAPES: [Shape; 4] = [
     Shape { clients: 50, keys: 1_000, unknown_percent: 1, stale: false },
 ];
 
-/// The lines of a history in which each operation takes effect the moment it returns, in a closed
-/// loop per client.
+/// Generates a history as JSON lines. Each client runs a closed loop, and each operation takes
+/// effect when it completes.
 fn lines(shape: Shape) -> Vec<u8> {
     let mut chance = ChaCha8Rng::seed_from_u64(7);
     let mut out = Vec::with_capacity(OPERATIONS * 220);
@@ -61,7 +61,7 @@ fn lines(shape: Shape) -> Vec<u8> {
     let node_names: Vec<String> = (1..6).map(|node| format!("n{node}")).collect();
     let mut written: Vec<Vec<i64>> = vec![Vec::new(); shape.keys];
     let mut process: Vec<u64> = (0..shape.clients as u64).collect();
-    // What each client is doing: the key, and the value if it writes.
+    // Each client's pending operation: its key and, for a write, its value.
     let mut doing: Vec<Option<(usize, Option<i64>)>> = vec![None; shape.clients];
     let mut next: BinaryHeap<Reverse<(u64, usize)>> =
         (0..shape.clients).map(|client| Reverse((client as u64 * 1_000, client))).collect();
@@ -86,7 +86,7 @@ fn lines(shape: Shape) -> Vec<u8> {
                 (EventType::Ok, key, argument)
             }
         };
-        // The first read of the second half sees a value of long ago.
+        // The first read of the second half returns a long-overwritten value.
         let stale = shape.stale
             && !planted
             && begun > OPERATIONS / 2
@@ -131,7 +131,7 @@ fn read(bencher: Bencher<'_, '_>, shape: Shape) {
         .bench(|| History::read(lines.as_slice()).expect("the lines are ours"));
 }
 
-/// The same lines on two threads, as the program reads them.
+/// Reads the history on two threads, as `squall check` does.
 #[divan::bench(args = SHAPES, sample_count = 3)]
 fn read_on_two_threads(bencher: Bencher<'_, '_>, shape: Shape) {
     let lines = lines(shape);
@@ -141,7 +141,7 @@ fn read_on_two_threads(bencher: Bencher<'_, '_>, shape: Shape) {
     });
 }
 
-/// The same history as bytes. Goal: five times faster than the lines.
+/// Reads the history in the binary format. Goal: five times faster than JSON lines.
 #[divan::bench(args = SHAPES, sample_count = 3)]
 fn read_binary(bencher: Bencher<'_, '_>, shape: Shape) {
     let history = History::read(lines(shape).as_slice()).expect("the lines are ours");
@@ -166,7 +166,7 @@ fn read_and_check(bencher: Bencher<'_, '_>, shape: Shape) {
         .bench(|| judge(&History::read(lines.as_slice()).expect("the lines are ours"), shape));
 }
 
-/// Δ, Γ, k-staleness and k-atomicity. Goal: 2 s.
+/// Computes Δ, Γ, k-staleness and k-atomicity. Goal: 2 s.
 #[divan::bench(args = SHAPES, sample_count = 3)]
 fn staleness(bencher: Bencher<'_, '_>, shape: Shape) {
     let history = History::read(lines(shape).as_slice()).expect("the lines are ours");
@@ -176,7 +176,8 @@ fn staleness(bencher: Bencher<'_, '_>, shape: Shape) {
     });
 }
 
-/// The same where a tenth of the reads is stale, as in a store that asks one replica.
+/// Computes the staleness metrics when a tenth of the reads are stale, as with single-replica
+/// reads.
 #[divan::bench(sample_count = 3)]
 fn staleness_of_a_weak_store(bencher: Bencher<'_, '_>) {
     let history = weak_history();
@@ -188,7 +189,8 @@ fn staleness_of_a_weak_store(bencher: Bencher<'_, '_>) {
     });
 }
 
-/// Fifty clients on ten keys; one read in ten sees one of the last five values before the newest.
+/// Generates a history of 50 clients on ten keys in which one read in ten is 50 to 54 writes
+/// behind.
 fn weak_history() -> History {
     let mut chance = ChaCha8Rng::seed_from_u64(9);
     let mut events = Vec::with_capacity(2 * OPERATIONS);
@@ -227,7 +229,7 @@ fn weak_history() -> History {
     History::read(out.as_slice()).expect("the lines are ours")
 }
 
-/// One line of the recorder: its budget is 100 to 200 ns.
+/// Writes one history line, as the recorder does. The budget is 100 to 200 ns.
 #[divan::bench(sample_size = 1_000)]
 fn write_line(bencher: Bencher<'_, '_>) {
     let line = OperationLine {

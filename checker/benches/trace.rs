@@ -1,5 +1,5 @@
-//! Raft traces from bytes to verdict: `cargo bench -p squall-checker --bench trace`. Goal: a
-//! million events per second and core.
+//! Benchmarks reading and checking Raft traces: `cargo bench -p squall-checker --bench trace`. The
+//! goal is a million events per second per core.
 
 use std::fmt::Write;
 use std::hint::black_box;
@@ -15,10 +15,10 @@ fn main() {
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 
-/// Entries of a run: 25 events each.
+/// Number of log entries in the generated run. Each produces about 25 events.
 const ENTRIES: u64 = 40_000;
 
-/// One node's text.
+/// Builds the trace text of one node.
 struct Node {
     name: &'static str,
     text: String,
@@ -41,8 +41,8 @@ impl Node {
     }
 }
 
-/// A healthy run of three nodes: each entry is appended, sent, made durable, committed, applied and
-/// answered, with a read for every fourth.
+/// Generates the traces of a correct three-node run, as pairs of node name and text. Each entry is
+/// appended, replicated, synced, committed, applied and acknowledged; every fourth is also read.
 fn run() -> Vec<(String, String)> {
     let mut nodes = NODES.map(|name| Node { name, text: String::new(), seq: 0, stamp: 0 });
     for node in &mut nodes {
@@ -141,7 +141,7 @@ fn entry(nodes: &mut [Node; 3], index: u64) {
     }
 }
 
-/// From bytes in memory to the word of every rule.
+/// Parses in-memory traces and evaluates every rule.
 #[divan::bench(sample_count = 5)]
 fn from_bytes_to_verdict(bencher: Bencher<'_, '_>) {
     let texts = run();

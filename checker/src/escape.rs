@@ -1,11 +1,11 @@
-//! Hostile text made visible.
+//! Escapes untrusted text so that it is safe to print.
 //!
-//! Keys, values and node names come from a system that is being broken on purpose, or from somebody
-//! else's file. A terminal obeys control characters and a reader is misled by invisible ones, so
-//! both are spelled out.
+//! Keys, values and node names come from a system under fault injection, or from an external file.
+//! Control characters would drive the terminal and invisible characters would mislead the reader,
+//! so both are escaped.
 
-/// `text` with every control, bidirectional and zero-width character spelled as `\u{…}`, cut after
-/// `chars_max` characters with `…`.
+/// Returns `text` with every control, bidirectional and zero-width character escaped as `\u{…}`.
+/// Text longer than `chars_max` characters is truncated with `…`.
 pub fn visible(text: &str, chars_max: usize) -> String {
     let mut shown = String::with_capacity(text.len().min(chars_max));
     for (count, character) in text.chars().enumerate() {
@@ -22,8 +22,8 @@ pub fn visible(text: &str, chars_max: usize) -> String {
     shown
 }
 
-/// Characters that a terminal obeys or does not show: controls, line and paragraph separators,
-/// zero-width and bidirectional marks, tags.
+/// Returns whether `character` is a control character or invisible: a line or paragraph separator,
+/// a zero-width or bidirectional mark, or a Unicode tag.
 fn is_hidden(character: char) -> bool {
     character.is_control()
         || matches!(character,

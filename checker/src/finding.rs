@@ -1,24 +1,24 @@
-//! What one rule found.
+//! Defines the result that a single rule reports for a history.
 
 use serde::{Deserialize, Serialize};
 
 use crate::trace::neighbourhood::Neighbourhood;
 use crate::verdict::Verdict;
 
-/// What kind of promise a broken rule stands for.
+/// The kind of guarantee that a violation breaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Class {
     /// Something happened that must never happen.
     Safety,
-    /// Something that must happen did not, within its bound.
+    /// Something that must happen did not happen within its time bound.
     Liveness,
-    /// A node process ended that nobody asked to end.
+    /// A node process exited unexpectedly.
     Crash,
 }
 
 impl Class {
-    /// The word a person reads.
+    /// Returns the lower-case name used in reports.
     pub fn word(self) -> &'static str {
         match self {
             Class::Safety => "safety",
@@ -28,29 +28,29 @@ impl Class {
     }
 }
 
-/// One rule's word on one history. Keys, values and log lines stand in it as they came: what
-/// prints it also escapes it.
+/// The result of one rule for one history. Keys, values and log lines are stored unescaped, so code
+/// that prints a finding must escape them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuleFinding {
     /// The rule's name: `linearizability`, `crash`, `readiness`, …
     pub rule: String,
-    /// What it says.
+    /// The rule's verdict.
     pub verdict: Verdict,
-    /// What kind of promise is broken; only with [`Verdict::Invalid`].
+    /// The kind of violation; only set with [`Verdict::Invalid`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub class: Option<Class>,
     /// One sentence, lower case, without a full stop.
     pub message: String,
-    /// The smallest evidence, one fact per line.
+    /// Minimal supporting evidence, one fact per line.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub evidence: Vec<String>,
-    /// The events around it, for a diagram; only of a broken rule on Raft traces.
+    /// The surrounding events, for a diagram; only set for a violation in Raft traces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub neighbourhood: Option<Neighbourhood>,
 }
 
 impl RuleFinding {
-    /// A finding without evidence lines that breaks no promise.
+    /// Creates a finding with no violation class and no evidence.
     pub fn new(rule: &str, verdict: Verdict, message: impl Into<String>) -> RuleFinding {
         RuleFinding {
             rule: rule.to_owned(),
@@ -62,22 +62,22 @@ impl RuleFinding {
         }
     }
 
-    /// A broken promise.
+    /// Creates a [`Verdict::Invalid`] finding of the given class.
     pub fn broken(rule: &str, class: Class, message: impl Into<String>) -> RuleFinding {
         RuleFinding { class: Some(class), ..RuleFinding::new(rule, Verdict::Invalid, message) }
     }
 
-    /// The same with evidence.
+    /// Appends `lines` to the evidence.
     pub fn with_evidence(mut self, lines: impl IntoIterator<Item = String>) -> RuleFinding {
         self.evidence.extend(lines);
         self
     }
 }
 
-/// The start of the evidence line that tells the user what to do about a `VACUOUS` finding.
+/// Prefix of the evidence line that tells the user how to fix a `VACUOUS` finding.
 pub const REMEDY: &str = "remedy: ";
 
-/// A `VACUOUS` finding with its remedy.
+/// Creates a `VACUOUS` finding with its remedy as evidence.
 pub(crate) fn vacuous(rule: &str, message: &str, remedy: &str) -> RuleFinding {
     RuleFinding::new(rule, Verdict::Vacuous, message).with_evidence([format!("{REMEDY}{remedy}")])
 }

@@ -1,4 +1,4 @@
-//! The judge: history in, verdict and witness out.
+//! Squall's checker: takes a history and returns a verdict, with a witness for each violation.
 //!
 //! ```
 //! use squall_checker::history::History;
@@ -13,11 +13,10 @@
 //! assert_eq!(judge(&history, Traces::Missing).verdict, Verdict::Invalid);
 //! ```
 //!
-//! Main decision: the crate is pure. It takes bytes and slices, returns values, and knows neither
-//! clock, file system, network nor chance, so the same history gives the same bytes on every
-//! machine. The decision not taken was to judge inside the harness, where the state of the run
-//! (processes, pipes, timers) is at hand: whatever decides a verdict must stand in the history
-//! instead, so that a saved file and a live run are judged alike.
+//! The crate is pure: it uses no clock, file system, network or randomness, so the same history
+//! gives the same output on every machine. It is separate from the harness so that it cannot use
+//! the state of a run (processes, pipes, timers). Everything that decides a verdict must be in the
+//! history, and a saved file is therefore checked exactly like a live run.
 #![forbid(unsafe_code)]
 
 pub mod escape;

@@ -9,8 +9,7 @@ use crate::invariants::is_log_transaction;
 use crate::model::{ModelChoice, Value};
 
 impl ModelChoice {
-    /// The model whose operations these are, by their names and by what their reads saw; a register
-    /// if nothing says more.
+    /// Infers the model from function names and read results, defaulting to a register.
     pub fn guessed(history: &History) -> ModelChoice {
         let names: BTreeSet<&str> = history.functions.iter().collect();
         let any = |wanted: &[&str]| wanted.iter().any(|name| names.contains(name));
@@ -46,14 +45,14 @@ impl ModelChoice {
     }
 }
 
-/// Whether transactions send and poll. The first one with any steps tells.
+/// Returns whether the first non-empty transaction consists of sends and polls.
 fn has_log_transactions(history: &History) -> bool {
     let transactions = history.operations.iter().filter(|it| history.function(it) == "txn");
     let mut values = transactions.map(|transaction| history.value(transaction.argument));
     values.find(|value| value.starts_with("[[")).is_some_and(|value| is_log_transaction(&value))
 }
 
-/// Whether all that happens are transfers of signed amounts, each into or out of one account.
+/// Returns whether every operation is a signed transfer into or out of a single account.
 fn moves_amounts(history: &History) -> bool {
     history.operations.iter().all(|operation| match Value::of(history, operation.argument) {
         Value::Integer(_) => operation.f != Function::Read,
@@ -61,7 +60,7 @@ fn moves_amounts(history: &History) -> bool {
     })
 }
 
-/// Sets and counters are both added to; the first read that saw something tells them apart.
+/// Returns whether the first non-null read is a number, which distinguishes a counter from a set.
 fn reads_a_number(history: &History) -> bool {
     let seen = history
         .operations

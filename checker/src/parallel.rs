@@ -1,13 +1,12 @@
-//! Work spread over threads such that the spreading can never be seen in the answer.
+//! Runs work on several threads, with results that do not depend on scheduling or the thread count.
 //!
-//! [`map`] is nearly all there is ([`both`] is it for two different things, [`relay`] for what is
-//! made and used by and by): each item is worked on alone, by a function that sees nothing but the
-//! item, and the results stand in the items' order. Which thread took which item, and when, reaches
-//! nobody; the same items give the same results on one thread and on seven. This is the only file
-//! of the checker that starts threads. Where the system refuses one, because memory or processes are
-//! limited, the others do its work. The one not taken is a shared pool: it would be a state of
-//! the whole program, and starting a thread costs some 20 µs where the work that is worth a thread
-//! takes milliseconds.
+//! [`map`] applies a function to each item independently and returns the results in item order.
+//! [`join`] runs two different closures, and [`pipeline`] connects a producer to a consumer. This
+//! is the only file in the checker that spawns threads. If the system refuses a thread because of
+//! memory or process limits, the other threads do its work.
+//!
+//! There is no thread pool. It would be global state, and spawning a thread costs about 20 µs,
+//! while work that is worth a thread takes milliseconds.
 
 use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,21 +16,20 @@ use std::thread;
 
 use crate::sorting::LightSort as _;
 
-/// Going through fewer operations takes less time than starting a thread.
+/// Number of operations below which processing them is faster than spawning a thread.
 const FEW_OPERATIONS: usize = 4_000;
 
-/// Buffers between the two ends of a [`relay`]: one for each and one to lie between them.
+/// Number of buffers in a [`pipeline`]: one for each end, and one in transit.
 const BUFFERS: usize = 3;
 
-/// The results of `work` on each item, in the items' order, found by at most `threads` threads (0
-/// counts as 1).
+/// Applies `work` to each item on at most `threads` threads (0 counts as 1), and returns the
+/// results in item order.
 ///
-/// Items are begun in the order of falling `weight` (any measure of how long they take), equal ones
-/// in their order, so that a long item does not begin when all others are done. On one thread the
-/// items are worked on in the same order, on the caller's.
+/// Items start in order of decreasing `weight`, an estimate of their cost, so that a slow item does
+/// not start last. Ties keep their order. With one thread, the caller's thread uses the same order.
 ///
 /// # Panics
-/// If `work` panics, with the same panic: on another thread as soon as all threads have ended.
+/// Propagates a panic of `work`, once all threads have finished.
 pub fn map<T: Sync, R: Send>(
     items: &[T],
     threads: usize,
@@ -43,8 +41,7 @@ pub fn map<T: Sync, R: Send>(
     let next = AtomicUsize::new(0);
     let work_until_done = || {
         let mut done = Vec::new();
-        // The counter orders nothing but itself: what the items hold was there before the threads
-        // were.
+        // Relaxed ordering suffices: the items were written before the threads were spawned.
         while let Some(&place) = order.get(next.fetch_add(1, Ordering::Relaxed)) {
             done.push((place, work(&items[place])));
         }
@@ -64,16 +61,15 @@ pub fn map<T: Sync, R: Send>(
     done.into_iter().map(|(_, result)| result).collect()
 }
 
-/// The threads to start for this number of operations: a short history is faster with one.
+/// Returns the number of threads worth using for this many operations: 1 for a short history.
 pub fn worth(threads: usize, operations: usize) -> usize {
     if operations < FEW_OPERATIONS { 1 } else { threads }
 }
 
-/// The results of two functions that see nothing of each other, at once if there may be `threads`
-/// of at least two.
+/// Runs two independent closures, in parallel if `threads` is at least 2, and returns both results.
 ///
 /// # Panics
-/// If one of them panics, with the same panic.
+/// Propagates a panic of either closure.
 pub fn both<A, B: Send>(
     threads: usize,
     one: impl FnOnce() -> A,
@@ -99,16 +95,15 @@ pub fn both<A, B: Send>(
     })
 }
 
-/// Fills buffers and uses them, in the order in which they were filled: at once if there may be
-/// `threads` of at least two, with the same result on one. A buffer is filled again when it was
-/// used, so there are never more than [`BUFFERS`]. `fill` says whether the buffer is to be used;
-/// the first one that is not ends it all.
+/// Passes buffers from `fill` to `consume` in order, in parallel if `threads` is at least 2.
+/// Buffers are reused, so at most [`BUFFERS`] exist. The pipeline ends when `fill` returns `false`;
+/// that buffer is not consumed.
 ///
 /// # Errors
-/// The error of `fill`, when everything that it had filled before is used.
+/// Returns the error of `fill`, after all earlier buffers have been consumed.
 ///
 /// # Panics
-/// If one of them panics, with the same panic.
+/// Propagates a panic of either closure.
 pub fn relay<T: Default + Send, E: Send>(
     threads: usize,
     mut fill: impl FnMut(&mut T) -> Result<bool, E> + Send,
@@ -122,10 +117,10 @@ pub fn relay<T: Default + Send, E: Send>(
     let (full, filled) = sync_channel::<T>(BUFFERS);
     let (empty, used) = sync_channel::<T>(BUFFERS);
     for _ in 0..BUFFERS {
-        // There is room for all of them.
+        // The channel has room for every buffer.
         let _ = empty.send(T::default());
     }
-    // It owns its ends, so that a panic drops them and the other thread waits for nobody.
+    // The closure owns its channel ends, so a panic drops them and unblocks the other thread.
     thread::scope(move |scope| {
         let filler = thread::Builder::new().spawn_scoped(scope, move || {
             let mut fill = fill.lock().unwrap_or_else(PoisonError::into_inner);
@@ -142,7 +137,7 @@ pub fn relay<T: Default + Send, E: Send>(
         };
         for mut buffer in filled {
             take(&mut buffer);
-            // If the other thread has ended, nobody needs it.
+            // The send fails only if the producer has finished and needs no more buffers.
             let _ = empty.send(buffer);
         }
         filler.join().unwrap_or_else(|panic| resume_unwind(panic))
@@ -187,7 +182,7 @@ mod tests {
 
     #[test]
     fn every_thread_takes_work() {
-        // Nobody passes the barrier until three are in it.
+        // The barrier blocks until three threads have reached it.
         let barrier = Barrier::new(3);
         let work = |_: &u8| {
             barrier.wait();
@@ -241,7 +236,7 @@ mod tests {
             let fill = |_: &mut u8| -> Result<bool, ()> { panic!("the filler") };
             let relayed = std::panic::catch_unwind(|| relay(threads, fill, |_: &mut u8| ()));
             assert_eq!(message(relayed), Some("the filler"));
-            // However far the filler has come.
+            // A consumer panic must propagate however many buffers were filled.
             for n_filled in 0..5 {
                 let mut left = n_filled;
                 let fill = |_: &mut u8| -> Result<bool, ()> {

@@ -6,7 +6,7 @@
 
 use serde_json::value::RawValue;
 
-/// Where a text stands among the bytes that it was read from.
+/// Byte range of a string within the buffer that it was parsed from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Span {
     begin: u32,
@@ -14,32 +14,32 @@ pub(crate) struct Span {
 }
 
 impl Span {
-    /// The span from `begin` to `end`; `None` past 4 GiB, of which no piece of a file ever is.
+    /// Returns the span `start..end`, or `None` past 4 GiB, which no piece of a file reaches.
     #[inline]
     fn new(begin: usize, end: usize) -> Option<Span> {
         Some(Span { begin: u32::try_from(begin).ok()?, length: u32::try_from(end - begin).ok()? })
     }
 
-    /// Its bytes.
+    /// Returns the bytes that the span covers.
     #[inline]
     pub(crate) fn of(self, bytes: &[u8]) -> &[u8] {
         &bytes[self.begin as usize..][..self.length as usize]
     }
 
-    /// The same of bytes that are known to be text.
+    /// Returns the substring that the span covers, without validating UTF-8 again.
     #[inline]
     pub(crate) fn of_text(self, text: &str) -> &str {
         &text[self.begin as usize..][..self.length as usize]
     }
 
-    /// Its text.
+    /// Returns the covered bytes as a string. The cursor has validated them as UTF-8.
     #[inline]
     pub(crate) fn text(self, bytes: &[u8]) -> &str {
         std::str::from_utf8(self.of(bytes)).expect("the cursor looked at it")
     }
 }
 
-/// What is left of some bytes. Every method answers `None` for whatever it does not expect.
+/// A parse position in a byte buffer. Every parsing method returns `None` on unexpected input.
 pub(crate) struct Cursor<'a> {
     all: &'a [u8],
     rest: &'a [u8],
@@ -51,7 +51,7 @@ impl<'a> Cursor<'a> {
         Cursor { all, rest: &all[begin..] }
     }
 
-    /// Where it stands.
+    /// Returns the current byte offset in the buffer.
     #[inline]
     pub(crate) fn place(&self) -> usize {
         self.all.len() - self.rest.len()
@@ -106,8 +106,8 @@ impl<'a> Cursor<'a> {
         Some(())
     }
 
-    /// Up to 18 digits, which fit 63 bits with room to spare, without a leading zero. Eight at a
-    /// time: numbers are half of a line.
+    /// Parses up to 18 digits (safely within 63 bits) without a leading zero. Reads eight digits at
+    /// a time, because numbers make up half of a line.
     #[inline]
     pub(crate) fn number(&mut self) -> Option<u64> {
         let (mut number, mut length) = (0, 0);
@@ -122,7 +122,7 @@ impl<'a> Cursor<'a> {
                 return self.number_ends(number, length);
             }
         }
-        // Less than eight bytes are left of the file's piece.
+        // Fewer than eight bytes remain in the buffer.
         for &byte in &self.rest[length..] {
             let digit = byte.wrapping_sub(b'0');
             if digit > 9 {
@@ -157,7 +157,7 @@ impl<'a> Cursor<'a> {
         Some(if negative { -number } else { number })
     }
 
-    /// A text without escapes, behind its first quotation mark; the last one is passed.
+    /// Parses a string without escapes, from after its opening quote to past its closing quote.
     #[inline]
     pub(crate) fn text(&mut self) -> Option<Span> {
         let begin = self.place();
@@ -184,9 +184,9 @@ impl<'a> Cursor<'a> {
         Some(text)
     }
 
-    /// Any JSON value, looked at by serde.
+    /// Validates any JSON value with serde and returns its span.
     pub(crate) fn any_value(&mut self) -> Option<Span> {
-        // serde would pass over white space before it.
+        // serde would skip leading white space, which would shift the span.
         if self.peek()?.is_ascii_whitespace() {
             return None;
         }
@@ -212,17 +212,17 @@ pub(crate) fn text_length(bytes: &[u8]) -> Option<usize> {
     }
 }
 
-/// Most digits of a number that is read by hand.
+/// Maximum number of digits that the fast path parses.
 const DIGITS_MAX: usize = 18;
 
 const TEN_TO_THE: [u64; 9] =
     [1, 10, 100, 1_000, 10_000, 100_000, 1_000_000, 10_000_000, 100_000_000];
 
-/// The number that the digits at the begin of eight bytes are, and how many they are.
+/// Returns the value and the count of the decimal digits at the start of eight bytes.
 ///
-/// All eight bytes are one number of the machine: adding 0x76 to each carries into its highest bit
-/// exactly if it is past 9, and three multiplications add digits to pairs, pairs to fours and fours
-/// to eight (Lemire, "Quickly parsing eight digits", 2018).
+/// The bytes are processed as one `u64` (SWAR). Adding 0x76 to a byte sets its top bit exactly if
+/// it exceeds 9, and three multiplications combine digits into pairs, fours and eight (Lemire,
+/// "Quickly parsing eight digits", 2018).
 #[inline]
 fn leading_digits(eight: [u8; 8]) -> (u64, usize) {
     let values = u64::from_le_bytes(eight) ^ 0x3030_3030_3030_3030;
@@ -231,7 +231,7 @@ fn leading_digits(eight: [u8; 8]) -> (u64, usize) {
     if count == 0 {
         return (0, 0);
     }
-    // What is no digit is moved out, and zeros stand before the first digit.
+    // Shift out the non-digits, which pads the number with leading zeros.
     let digits = values << (64 - 8 * count);
     let pairs = digits.wrapping_mul(10 * 0x100 + 1) >> 8 & 0x00ff_00ff_00ff_00ff;
     let fours = pairs.wrapping_mul(100 * 0x1_0000 + 1) >> 16 & 0x0000_ffff_0000_ffff;
@@ -246,7 +246,7 @@ mod tests {
 
     use super::*;
 
-    /// The number at the begin of the text, and how much of it is left.
+    /// Returns the number at the start of `text`, and how many bytes remain.
     fn number(text: &str) -> Option<(u64, usize)> {
         let mut cursor = Cursor::new(text.as_bytes(), 0);
         cursor.number().map(|number| (number, cursor.rest.len()))

@@ -1,25 +1,26 @@
-//! Moments of a history as sentences give them: seconds since its origin, cut and never rounded, so
-//! that what is earlier never shows as later.
+//! Formats history timestamps as seconds since the origin. Times are truncated rather than rounded,
+//! so that an earlier time never appears later.
 
-/// `12.118 s`.
+/// Formats a time with three decimal places, such as `12.118 s`.
 pub fn seconds(time_ns: u64) -> String {
     with_digits(time_ns, 3)
 }
 
-/// `1.203999 s` with 6 digits; at most 9.
+/// Formats a time with up to 9 decimal places, such as `1.203999 s` for 6.
 pub fn with_digits(time_ns: u64, digits: usize) -> String {
     let fraction = format!("{:09}", time_ns % 1_000_000_000);
     format!("{}.{} s", time_ns / 1_000_000_000, &fraction[..digits.min(9)])
 }
 
-/// The fewest digits behind the point, of 3, 6 and 9, at which `tells_apart` holds of the
-/// nanoseconds of the last one; else 9.
+/// Returns the fewest decimal places (3, 6 or 9) that `is_precise_enough` accepts, or else 9. The
+/// callback receives the resolution in nanoseconds.
 pub fn fewest_digits(tells_apart: impl Fn(u64) -> bool) -> usize {
     let holds = |digits: &usize| tells_apart(10_u64.pow(9 - *digits as u32));
     [3, 6].into_iter().find(holds).unwrap_or(9)
 }
 
-/// The digits that tell different ones of these moments apart.
+/// Returns the fewest decimal places (3, 6 or 9) at which different times are formatted
+/// differently.
 pub fn digits_of(times_ns: &[u64]) -> usize {
     let mut times_ns = times_ns.to_vec();
     times_ns.sort_unstable();

@@ -1,23 +1,23 @@
-//! Keys that may hold several values at a time: is each acknowledged value in every later read, or
-//! one that may have replaced it?
+//! Checks multi-value keys (siblings): every later read must contain each acknowledged value, or a
+//! value that may have replaced it.
 //!
-//! A store with version vectors keeps concurrent writes side by side, and a read gives all of them
-//! (Dynamo, SOSP 2007, §4.4). Such a key is no register, and its promise is another one: what was
-//! acknowledged is not lost. A read that began after a write was acknowledged shows its value, or
-//! one whose write may have seen it. **A write cannot have seen what began after it had ended**;
-//! whether it did see what it could have seen, only the store knows, and what the store says of
-//! itself is not asked here (the trace rules do that). So of each read:
+//! A store with version vectors keeps concurrent writes side by side, and a read returns all of
+//! them (Dynamo, SOSP 2007, §4.4). Such a key is not a register; it guarantees only that
+//! acknowledged writes are not lost. **A write cannot have seen a write that was invoked after it
+//! completed.** Only the store knows which other writes it saw, and its own claims are left to the
+//! trace rules. So for each read:
 //!
-//! - a value in it was written, by a write that did not fail, and not after the read had ended;
-//! - for each write acknowledged before it began, its value is there, or one whose write had not
-//!   ended before that write began.
+//! - every value comes from a write that did not fail and was invoked by the read's completion;
+//! - for each write acknowledged before the read's invocation, the read contains its value, or the
+//!   value of a write that had not completed before that write was invoked.
 //!
-//! Some stores promise more ([`WRITES_REPLACE`]): a write sees all that was acknowledged before it began.
-//! Then no read shows two values whose writes followed each other; [`outlived`] looks for that.
+//! Some stores also guarantee that a write sees everything acknowledged before its invocation
+//! ([`WRITES_REPLACE`]). Then no read may contain the values of two sequential writes;
+//! [`find_stale_sibling`] checks this.
 //!
-//! A delete is a write of nothing: it may have replaced what it could have seen, and leaves nothing
-//! to be shown. The header says whether reads are sets ([`READS`]). Times are those of the history,
-//! intervals closed. One read costs the logarithm of the key's writes.
+//! A delete is a write without a value: it may replace whatever it could have seen. The header says
+//! whether reads are sets ([`READS`]). Intervals are closed. Checking a read takes time logarithmic
+//! in the key's writes.
 
 use std::collections::BTreeMap;
 
@@ -26,43 +26,43 @@ use crate::history::mark::Header;
 use crate::history::operation::{Function, KeyId, Operation, Outcome};
 use crate::model::Value;
 
-/// The field of the header that says what a read is.
+/// Name of the header field that says what a read returns.
 pub const READS: &str = "reads";
 
-/// Its value where a read gives all values of the key.
+/// Value of the [`READS`] field if a read returns all sibling values of its key.
 pub const READS_ARE_SETS: &str = "sets";
 
-/// The field of the header that is true where a write replaces all that was acknowledged before it.
+/// Name of the header field that is true if a write replaces everything acknowledged before it.
 pub const WRITES_REPLACE: &str = "writes_replace";
 
-/// Whether the reads of a history are sets.
+/// Returns whether the header declares that reads return sets of siblings.
 pub fn applies(header: Option<&Header>) -> bool {
     let reads = header.and_then(|header| header.extra.get(READS));
     reads.and_then(serde_json::Value::as_str) == Some(READS_ARE_SETS)
 }
 
-/// What is wrong with one key: places in [`History::operations`].
+/// A violation on one multi-value key, or the reason why the key cannot be checked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Flaw {
-    /// A read shows what no write of the key can have left there.
+    /// A read returned a value that no write to the key can explain.
     Phantom {
-        /// The read.
+        /// Index of the read in [`History::operations`].
         read: usize,
-        /// The value.
+        /// The unexplained value, as JSON text.
         value: String,
     },
-    /// A read shows neither an acknowledged value nor one that may have replaced it.
+    /// A read returned neither an acknowledged value nor one that may have replaced it.
     Lost {
-        /// The read.
+        /// Index of the read in [`History::operations`].
         read: usize,
-        /// The write.
+        /// Index of the lost write.
         write: usize,
     },
-    /// The key cannot be judged: why.
+    /// The key cannot be checked, for this reason.
     Unjudged(String),
 }
 
-/// The first flaw of each key that has one, in the order in which keys first appear.
+/// Returns the first anomaly of each key that has one, in order of the keys' first appearance.
 pub fn check(history: &History) -> Vec<(Option<KeyId>, Flaw)> {
     let keys = by_key(history).into_iter();
     keys.filter_map(|(key, places)| Some((key, check_key(history, &places)?))).collect()
@@ -76,10 +76,12 @@ fn by_key(history: &History) -> BTreeMap<Option<KeyId>, Vec<usize>> {
     by_key
 }
 
-/// The first read that shows a value beside one whose write began after it was acknowledged: the places
-/// of the older write, the newer one and the read. `None` if the header does not forbid that.
+/// Finds the first read that returns a value together with one written after its acknowledgement.
+/// Returns the indices of the older write, the newer write and the read, or `None` if the header
+/// allows this.
 ///
-/// Keys with deletes are passed over: what a store forgets with a tombstone, a later write cannot see.
+/// Keys with deletes are skipped, because a later write cannot see what a tombstone made the store
+/// forget.
 pub(crate) fn outlived(history: &History) -> Option<[usize; 3]> {
     let header = history.header.as_ref()?;
     header.extra.get(WRITES_REPLACE)?.as_bool().filter(|is_promised| *is_promised)?;
@@ -101,7 +103,7 @@ pub(crate) fn outlived(history: &History) -> Option<[usize; 3]> {
     by_key(history).values().filter_map(of_key).min_by_key(|[.., read]| end_ns(&all[*read]))
 }
 
-/// The values that a read shows.
+/// Returns the sibling values that a read returned.
 fn values_in(history: &History, read: &Operation) -> Vec<Value> {
     let seen = read.observed().map_or(Value::Null, |seen| Value::of(history, seen));
     match &seen {
@@ -111,15 +113,15 @@ fn values_in(history: &History, read: &Operation) -> Vec<Value> {
     }
 }
 
-/// The writes of one key.
+/// The writes and deletes of one key, indexed for binary search.
 #[derive(Default)]
 struct Writes {
-    /// By value: the place of the write.
+    /// Index of the write of each value.
     by_value: BTreeMap<Value, usize>,
-    /// Acknowledged writes by invocation, each with the smallest return from there on and the place
-    /// it belongs to.
+    /// Acknowledged writes sorted by invocation time, each with the earliest completion from there
+    /// on and the index of that write.
     acknowledged: Vec<(u64, u64, usize)>,
-    /// Deletes by invocation, each with the largest return up to there.
+    /// Deletes sorted by invocation time, each with the latest completion so far.
     deletes: Vec<(u64, u64)>,
 }
 
@@ -164,14 +166,14 @@ impl Writes {
         Ok(writes)
     }
 
-    /// When the last of the deletes that began up to this time ended, if there is one.
+    /// Returns the latest completion among the deletes invoked by `time_ns`.
     fn deleted_until(&self, time_ns: u64) -> Option<u64> {
         let place = self.deletes.partition_point(|(invoked_ns, _)| *invoked_ns <= time_ns);
         self.deletes[..place].last().map(|(_, returned_ns)| *returned_ns)
     }
 
-    /// Among the acknowledged writes that began after `after_ns`, or all, the one that ended first:
-    /// when, and its place.
+    /// Returns the completion time and index of the first write to be acknowledged among those
+    /// invoked after `after_ns`, or among all writes if it is `None`.
     fn first_ended(&self, after_ns: Option<u64>) -> Option<(u64, usize)> {
         let place = after_ns.map_or(0, |after_ns| {
             self.acknowledged.partition_point(|(invoked_ns, ..)| *invoked_ns <= after_ns)
@@ -180,7 +182,7 @@ impl Writes {
     }
 }
 
-/// When an operation ended; never, if nobody knows.
+/// Returns the completion time, or `u64::MAX` if it is unknown.
 fn end_ns(operation: &Operation) -> u64 {
     operation.returned_ns().unwrap_or(u64::MAX)
 }
@@ -205,7 +207,7 @@ fn check_read(history: &History, writes: &Writes, read: usize) -> Option<Flaw> {
     let operation = &history.operations[read];
     let read_end_ns = end_ns(operation);
     let values = values_in(history, operation);
-    // What began after this, nothing in the read can have seen.
+    // No value in the read can have seen a write invoked after this time.
     let mut seen_until_ns = writes.deleted_until(read_end_ns);
     for value in values.into_iter().filter(|value| *value != Value::Null) {
         let write = writes.by_value.get(&value).map(|place| &history.operations[*place]);
@@ -226,7 +228,7 @@ mod tests {
 
     use super::*;
 
-    /// One operation: process, invocation, return (`None`: unknown), and what it does.
+    /// A test operation: invocation time, completion time (`None` if indeterminate) and action.
     #[derive(Debug, Clone)]
     struct Step(u64, Option<u64>, Does);
 
@@ -326,7 +328,7 @@ mod tests {
         );
     }
 
-    /// The rule as it is written down, pair by pair.
+    /// Checks the definition directly, comparing every pair of operations.
     fn by_definition(steps: &[Step]) -> bool {
         let ends = |step: &Step| step.1.unwrap_or(u64::MAX);
         let reads = steps.iter().filter(|step| matches!(step.2, Read(_)) && step.1.is_some());

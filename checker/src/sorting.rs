@@ -1,18 +1,18 @@
-//! Sorts and maps that are compiled once, not anew for each type.
+//! Provides sorting and collecting that avoid monomorphising the standard sort for every type.
 //!
-//! The sort of the standard library is two thousand lines of machine-independent code for each type,
-//! and a map that is collected sorts first. Where little is sorted, that costs more time in each
-//! build than all runs save. Hot code sorts as usual.
+//! The standard library's sort expands to about two thousand lines of intermediate code per type,
+//! and collecting into a `BTreeMap` also sorts. For small inputs, that costs more build time than
+//! it saves at run time. Hot code uses the standard sort.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Stable sorts of a slice.
+/// Stable slice sorts that share one compiled sort routine, to reduce build time.
 pub trait LightSort<T> {
-    /// Sorts by a comparison.
+    /// Sorts stably with a comparison function.
     fn light_sort_by(&mut self, compare: impl FnMut(&T, &T) -> Ordering);
 
-    /// Sorts by a key, which is computed for each comparison.
+    /// Sorts stably by a key, which is recomputed for each comparison.
     fn light_sort_by_key<K: Ord>(&mut self, mut key: impl FnMut(&T) -> K) {
         self.light_sort_by(|one, other| key(one).cmp(&key(other)));
     }
@@ -29,7 +29,7 @@ pub trait LightSort<T> {
 impl<T> LightSort<T> for [T] {
     fn light_sort_by(&mut self, mut compare: impl FnMut(&T, &T) -> Ordering) {
         let mut from = places(self.len(), &mut |one, other| compare(&self[one], &self[other]));
-        // Each cycle of the permutation is walked once.
+        // Apply the permutation by walking each of its cycles once.
         for start in 0..from.len() {
             let mut at = start;
             loop {
@@ -44,14 +44,14 @@ impl<T> LightSort<T> for [T] {
     }
 }
 
-/// Which item comes first, second and so on.
+/// Returns the indices `0..length` in sorted order.
 fn places(length: usize, compare: &mut dyn FnMut(usize, usize) -> Ordering) -> Vec<usize> {
     let mut places: Vec<usize> = (0..length).collect();
     places.sort_by(|&one, &other| compare(one, other));
     places
 }
 
-/// A map of these entries. Of two with one key, the last counts.
+/// Collects entries into a `BTreeMap` by insertion. For duplicate keys, the last entry wins.
 pub fn map<K: Ord, V>(entries: impl IntoIterator<Item = (K, V)>) -> BTreeMap<K, V> {
     let mut map = BTreeMap::new();
     for (key, value) in entries {
@@ -60,7 +60,7 @@ pub fn map<K: Ord, V>(entries: impl IntoIterator<Item = (K, V)>) -> BTreeMap<K, 
     map
 }
 
-/// A set of these values.
+/// Collects values into a `BTreeSet` by insertion, without instantiating a sort.
 pub fn set<T: Ord>(values: impl IntoIterator<Item = T>) -> BTreeSet<T> {
     let mut set = BTreeSet::new();
     for value in values {

@@ -1,28 +1,26 @@
-//! What a run is worth in one word, and how the words of several rules merge into one.
+//! The verdict of a rule or a run, and how the verdicts of several rules merge.
 //!
-//! Source of the table: docs/verdicts.md.
+//! The merge order is specified in docs/verdicts.md.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The verdict of one rule or of a whole run, ordered by how much it outweighs the others: the
-/// greater wins a merge.
+/// The verdict of one rule or of a whole run. In a merge, the greater verdict wins.
 ///
-/// `Invalid` is greatest because a violation is a certificate: nothing that went wrong elsewhere
-/// can take it back.
+/// `Invalid` is greatest because a violation is a certificate: no failure elsewhere can undo it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
-    /// Every rule that applies holds, and there was something to hold for.
+    /// Every applicable rule holds, and the run exercised it.
     Valid,
-    /// Nothing was proved: too few operations, a fault that did not bite.
+    /// The run proved nothing, for example with too few operations or a fault that had no effect.
     Vacuous,
-    /// A budget ended or evidence is missing.
+    /// A budget ran out or evidence is missing.
     Unknown,
-    /// The harness could not do its work; says nothing about the system.
+    /// The harness itself failed, which says nothing about the system under test.
     HarnessError,
-    /// A rule is broken and a witness shows it.
+    /// A rule is violated, and a witness shows it.
     Invalid,
 }
 
@@ -37,12 +35,12 @@ impl Verdict {
     ];
 
     /// Merges the verdicts of several rules: invalid > harness error > unknown > vacuous > valid.
-    /// No rule at all is `Valid`.
+    /// An empty input yields `Valid`.
     pub fn merge(verdicts: impl IntoIterator<Item = Verdict>) -> Verdict {
         verdicts.into_iter().max().unwrap_or(Verdict::Valid)
     }
 
-    /// The word a person reads, lower case.
+    /// Returns the lower-case name for display, such as `harness error`.
     pub fn word(self) -> &'static str {
         match self {
             Verdict::Valid => "valid",

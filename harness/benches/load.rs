@@ -1,6 +1,6 @@
-//! How long a saved history takes to stand in memory, from the lines of a run and from
-//! `history.sqh` beside them: `cargo bench -p squall --bench load`. Goal: the bytes at least five
-//! times faster than the lines.
+//! Measures how long a saved history takes to load from JSON Lines and from the binary
+//! `history.sqh`: `cargo bench -p squall --bench load`. The goal is for the binary format to load
+//! at least five times faster.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -19,7 +19,7 @@ const CLIENTS: u64 = 20;
 const KEYS: [&str; 5] = ["k1", "k2", "k3", "k4", "k5"];
 const NODES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 
-/// The two files.
+/// Paths of the same history in both formats, in a temporary directory.
 struct Saved {
     folder: PathBuf,
     lines: PathBuf,
@@ -34,7 +34,7 @@ fn main() {
     std::fs::remove_dir_all(&saved.folder).expect("the folder was made here");
 }
 
-/// Reads and writes by turns, each over while the next client's is under way.
+/// Saves a history of alternating, overlapping reads and writes in both formats.
 fn save() -> Saved {
     let mut lines = Vec::new();
     let mut index = 0;
@@ -78,7 +78,7 @@ fn save() -> Saved {
     saved
 }
 
-/// Threads, of which the program uses as many as there are processors.
+/// Thread counts to measure. Squall itself uses one thread per CPU.
 const THREADS: [usize; 2] = [1, 2];
 
 fn load(bencher: Bencher<'_, '_>, threads: usize, path: impl Fn(&Saved) -> &PathBuf) {

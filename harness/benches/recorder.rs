@@ -1,9 +1,9 @@
-//! How many operations per second can be recorded? A store that answers at once, through the same
-//! generator, client loop and recorder as a real run; every line must be in the file, and the file
-//! must be judged linearizable.
+//! Measures how many operations per second can be recorded. An in-memory store is driven by the
+//! same generator, client loop and recorder as a real run. Every line must reach the file, and the
+//! history must be linearizable.
 //!
-//! Wanted: at least 200,000 operations per second on 2 cores; the peers' documented figure is
-//! 18,000 to 20,000 (Jepsen, `generator.clj`).
+//! The target is at least 200,000 operations per second on 2 cores. Jepsen documents 18,000 to
+//! 20,000 (`generator.clj`).
 #![allow(clippy::print_stdout)]
 
 use std::collections::HashMap;
@@ -31,10 +31,10 @@ const WANTED_PER_S: f64 = 200_000.0;
 const CLIENTS: u32 = 10;
 const LOAD: Duration = Duration::from_secs(1);
 
-/// Registers in memory, each change under one lock: linearizable by construction.
+/// In-memory registers behind a single lock, and therefore linearizable.
 type Registers = Arc<Mutex<HashMap<Arc<str>, i64>>>;
 
-/// Answers at once.
+/// A client that serves every operation immediately from memory.
 struct NullClient(Registers);
 
 impl StoreClient for NullClient {
@@ -92,7 +92,7 @@ fn main() {
     println!("online    {}", check.join().expect("the check does not panic"));
 }
 
-/// Takes what the tap gives; what became of it.
+/// Runs the online checker on the lines from the recorder's tap and returns a summary.
 fn check_online(tapped: &Tapped) -> String {
     let mut online = Online::new(100_000_000);
     let mut completed = 0_u64;
@@ -134,7 +134,7 @@ fn measure(recorder: Recorder, path: &Path) {
     assert!(per_s >= WANTED_PER_S, "{per_s:.0} operations per second, {WANTED_PER_S} are wanted");
 }
 
-/// Ten clients in a closed loop.
+/// Runs `CLIENTS` clients in a closed loop for `LOAD_DURATION`.
 fn load(recorder: &Recorder) -> ClientReport {
     let thread = ClientThread::start().expect("a thread can be started");
     let workload = Workload::new(

@@ -1,13 +1,12 @@
-//! How many 10-second runs per second and core does the simulator play? Three nodes, the default
-//! storm, ten clients.
+//! Measures how many 10-second runs the simulator executes per second and core, with three nodes,
+//! the default faults and ten clients.
 //!
-//! The line with `digest` is the same before and after a change that only makes it faster. The word
-//! `quorum` or `raft` asks for that store alone.
+//! A pure optimisation must not change the printed `digest`. The argument `quorum` or `raft`
+//! selects one store. The argument `zoo` reports instead which planted bugs the simulator finds.
 //!
-//! With the word `zoo`, which planted bugs does it find?
-//!
-//! Wanted: 100 bare and 40 with every rule, at least 500 completed operations in each run (issue
-//! 4). Measured in CPU time of this thread, so that a loaded machine shows the same figure.
+//! The targets are 100 runs per second without checking and 40 with every rule, with at least 500
+//! completed operations per run (issue 4). Time is this thread's CPU time, so that other load on
+//! the machine does not affect the result.
 #![allow(clippy::print_stdout)]
 
 use std::collections::BTreeMap;
@@ -23,14 +22,14 @@ use squall_workloads::Options as Load;
 const BARE_WANTED_PER_S: f64 = 100.0;
 const JUDGED_WANTED_PER_S: f64 = 40.0;
 const OPERATIONS_MIN: usize = 500;
-/// Asked for, so that the unluckiest run completes as many as it must.
+/// Request rate, high enough for even the worst run to complete `OPERATIONS_MIN` operations.
 const OPERATIONS_PER_S: u32 = 130;
 
-/// Seeds of each measurement, unless another number is given: `cargo bench --bench sim -- 10000`.
+/// Default number of seeds per measurement. Override it with `cargo bench --bench sim -- 10000`.
 const SEEDS: u32 = 200;
 
-/// The word that asks for the zoo instead: `cargo bench --features bugs --bench sim -- zoo 20`, 20
-/// simulated runs of each bug and control.
+/// Argument that selects the zoo. `cargo bench --features bugs --bench sim -- zoo 20` simulates 20
+/// runs of each planted bug and control.
 const ZOO: &str = "zoo";
 
 fn main() {
@@ -85,7 +84,7 @@ fn main() {
     }
 }
 
-/// Each bug and control with what the simulator makes of it.
+/// Simulates each planted bug and control `runs` times and prints the detection counts.
 fn visit_zoo(runs: u32) {
     let began_ns = cpu_ns();
     let all = tally_all(1, runs).expect("the zoo needs `cargo bench --features bugs`");
@@ -118,7 +117,7 @@ fn plan(system: &SystemPlan, bind: Bind, faults: &[&str], seed: u64) -> Plan {
     .expect("every kind finds a place")
 }
 
-/// Plays all plans; returns their hashes.
+/// Simulates all plans, prints the throughput and returns the trace hashes.
 fn measure(what: &str, wanted_per_s: f64, judging: Judging, plans: &[Plan]) -> Vec<u64> {
     let options = Options { judging, ..Options::default() };
     let mut hashes = Vec::with_capacity(plans.len());

@@ -1,9 +1,9 @@
-//! How much longer is a recorded interval than the time its request was really on the wire? An echo
-//! server on loopback measures how long it holds each reply, ten clients ask it a thousand times
-//! per second in all, and the file is compared with what the server knows.
+//! Measures by how much an operation's recorded interval exceeds the time the server spent on it.
+//! Ten clients send a total of 1,000 requests per second to an echo server on loopback, which
+//! measures how long it delays each reply. The history is then compared with those measurements.
 //!
-//! Wanted: less than 50 us in the median. What is left is the loopback's own way and the wake-up of
-//! the client.
+//! The target is a median below 50 us. The excess consists of the loopback latency and the client's
+//! wake-up time.
 #![allow(clippy::print_stdout)]
 
 use std::collections::HashMap;
@@ -30,10 +30,10 @@ const CLIENTS: u32 = 10;
 const RATE: u32 = 1_000;
 const LOAD: Duration = Duration::from_secs(5);
 
-/// How long each value was held, in nanoseconds, measured by the server.
+/// Server-side delay of each reply in nanoseconds, keyed by the written value.
 type Held = HashMap<i64, u64>;
 
-/// Sends the value of each write and awaits it back; reads are sent as 0.
+/// A client that sends each written value and waits for the echo. Reads are sent as 0.
 struct EchoClient {
     server: SocketAddr,
     stream: Option<tokio::net::TcpStream>,
@@ -92,15 +92,15 @@ impl StoreClient for EchoClient {
     }
 }
 
-/// One request that waits for its reply.
+/// A request whose reply the server is delaying.
 struct Holding {
     value: i64,
     received: Instant,
     until: Instant,
 }
 
-/// Holds every reply between half a millisecond and two. It never sleeps, so that its own wake-ups
-/// are not taken for ours. Ends when all clients have left.
+/// Echoes each request after 0.5 to 2 ms, until all clients have disconnected. Busy-polls so that
+/// the server's wake-up time is not attributed to the clients.
 fn echo(listener: &TcpListener) -> Held {
     let mut streams: Vec<(TcpStream, Option<Holding>)> = (0..CLIENTS)
         .map(|_| {
@@ -127,7 +127,7 @@ fn echo(listener: &TcpListener) -> Held {
     held
 }
 
-/// Looks for a request; false when the client has left.
+/// Polls `stream` for a request. Returns `false` if the client has disconnected.
 fn receive(stream: &mut TcpStream, holding: &mut Option<Holding>) -> bool {
     let mut buffer = [0u8; 8];
     match stream.read(&mut buffer) {
@@ -176,7 +176,7 @@ fn main() {
 
 fn load(recorder: &Recorder, server: SocketAddr) {
     let thread = ClientThread::start().expect("a thread can be started");
-    // Writes only: each names itself by its value.
+    // Only writes are sent, because a write's unique value identifies it.
     let options =
         Options { clients: CLIENTS, rate: RATE, reads_percent: 0, seed: 7, ..Options::default() };
     let workload = Workload::new(Kind::Register, options).expect("the options are sound");
@@ -213,7 +213,7 @@ fn load(recorder: &Recorder, server: SocketAddr) {
     });
 }
 
-/// For each write, its recorded interval minus the time the server held it, in nanoseconds.
+/// Returns each write's recorded interval minus its server-side delay, in nanoseconds.
 fn excess(path: &Path, held: &Held) -> Vec<i64> {
     let file = BufReader::new(File::open(path).expect("it was closed"));
     let history = History::read(file).expect("it is a history");

@@ -1,4 +1,4 @@
-//! Which build this is.
+//! Identifies this build of Squall.
 
-/// Its release, and the commit of an optimised program.
+/// The package version, plus the commit in release builds.
 pub(crate) const ID: &str = env!("SQUALL_BUILD");

@@ -1,28 +1,27 @@
-//! Exit codes, and the errors that decide them.
+//! Defines the exit codes, and maps verdicts and errors to them.
 //!
-//! Source: docs/verdicts.md. The numbers are Jepsen's (jepsen.cli), so that CI scripts
-//! carry over.
+//! The numbers are Jepsen's (jepsen.cli), so that CI scripts carry over. Source: docs/verdicts.md.
 
 use std::fmt;
 
 use squall_checker::verdict::Verdict;
 
-/// Every rule holds and something was proved.
+/// All checks passed, and the run was not vacuous.
 pub const VALID: u8 = 0;
-/// A rule is broken.
+/// A check found a violation.
 pub const INVALID: u8 = 1;
-/// A budget ended or evidence is missing.
+/// The verdict is unknown: a budget ran out or evidence is missing.
 pub const UNKNOWN: u8 = 2;
-/// Nothing was proved.
+/// The run was vacuous: it proved nothing.
 pub const VACUOUS: u8 = 3;
-/// ctrl-C, and nothing was found before it.
+/// The user pressed ctrl-C before any violation was found.
 pub const INTERRUPTED: u8 = 130;
-/// Arguments, plan or history file are wrong.
+/// The arguments, the plan or the history file are invalid.
 pub const USAGE: u8 = 254;
-/// The harness could not do its work.
+/// The harness itself failed.
 pub const HARNESS_ERROR: u8 = 255;
 
-/// The exit code of a judged run; an interruption masks everything but a violation.
+/// Returns the exit code for a verdict. An interruption overrides every verdict except `Invalid`.
 pub fn of_verdict(verdict: Verdict, interrupted: bool) -> u8 {
     match verdict {
         Verdict::Invalid => INVALID,
@@ -34,12 +33,12 @@ pub fn of_verdict(verdict: Verdict, interrupted: bool) -> u8 {
     }
 }
 
-/// The exit code of an error: 254 if the user can mend it by typing something else, 255 otherwise.
+/// Returns the exit code for an error: 254 for a usage error, 255 otherwise.
 pub fn of_error(error: &anyhow::Error) -> u8 {
     if error.downcast_ref::<UsageError>().is_some() { USAGE } else { HARNESS_ERROR }
 }
 
-/// What the user typed or handed over is wrong.
+/// An error in the user's arguments or input files, with a hint for fixing it.
 #[derive(Debug)]
 pub struct UsageError {
     message: String,
@@ -47,7 +46,7 @@ pub struct UsageError {
 }
 
 impl UsageError {
-    /// What to do about it; empty if the message says so itself.
+    /// Returns advice on fixing the error; empty if the message already contains it.
     pub fn hint(&self) -> &str {
         &self.hint
     }
@@ -61,7 +60,7 @@ impl fmt::Display for UsageError {
 
 impl std::error::Error for UsageError {}
 
-/// A [`UsageError`] with a hint, as the error type of the program.
+/// Creates a [`UsageError`] with a hint, wrapped in an `anyhow::Error`.
 pub fn usage(message: impl Into<String>, hint: impl Into<String>) -> anyhow::Error {
     UsageError { message: message.into(), hint: hint.into() }.into()
 }

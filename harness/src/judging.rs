@@ -1,4 +1,4 @@
-//! Judging a history for a report: the one place of the program that asks the judge.
+//! Checks a history and builds its report. This is the harness's entry point to the checker.
 
 use std::io::BufReader;
 use std::panic::resume_unwind;
@@ -22,19 +22,20 @@ use crate::results::{RunFolder, results_error};
 use crate::sim::folder;
 use crate::systems::program::Program;
 
-/// Bytes of a trace read at once: traces are read front to back.
+/// Read buffer size for traces, which are read sequentially.
 const READ_BYTES: usize = 1 << 20;
 
-/// So many are counted before another thread has started.
+/// Below this many operations, computing the statistics is faster than starting a thread.
 const FEW_OPERATIONS: usize = 10_000;
 
 impl Report {
-    /// Judges a history with its traces as usual, and counts it.
+    /// Checks a history and its traces with the default options, and computes its statistics.
     pub fn of(history: &History, traces: Traces<'_>) -> Report {
         Report::with(history, traces, &Judging::default(), Extent::ALL)
     }
 
-    /// [`Report::of`] by a model and within a budget, with what is wanted of it.
+    /// Like [`Report::from_history`], but with a given model and budget, and only the parts in
+    /// `extent`.
     pub fn with(
         history: &History,
         traces: Traces<'_>,
@@ -44,12 +45,12 @@ impl Report {
         Report::by(history, extent, || judge_with(history, traces, judging))
     }
 
-    /// The report on a history that is judged so.
+    /// Builds a report from the result of `check` and the history's statistics.
     pub fn by(history: &History, extent: Extent, judge: impl FnOnce() -> Judgement) -> Report {
         if history.operations.len() < FEW_OPERATIONS {
             return Report::on(history, extent, judge(), Numbers::of(history, extent.latencies));
         }
-        // Neither knows of the other, and both look at every operation.
+        // The check and the statistics are independent full passes, so run them in parallel.
         let (judgement, numbers) = thread::scope(|scope| {
             let numbers = scope.spawn(|| Numbers::of(history, extent.latencies));
             let judgement = judge();
@@ -59,12 +60,12 @@ impl Report {
     }
 }
 
-/// Judges a run without a word, and writes all that follows from its history.
+/// Checks a run's history and writes the result files, without printing the report.
 pub(crate) fn judge(folder: &RunFolder) -> Result<()> {
     of_report(folder, |report, material| store(folder, report, material))
 }
 
-/// The same, but writes nothing unless the history shows a violation. Returns whether it does.
+/// Checks a run and writes the result files only if it is invalid. Returns whether it is.
 pub(crate) fn judge_if_invalid(folder: &RunFolder) -> Result<bool> {
     let mut is_invalid = false;
     of_report(folder, |report, material| {
@@ -80,7 +81,7 @@ fn store(folder: &RunFolder, report: &Report, material: &Material<'_>) -> Result
     folder.write_page(&report.page(material)).map_err(results_error)
 }
 
-/// That clients were served by another program than the one under test, if they were.
+/// Returns a note if clients were served by a child of the program under test, not by that program.
 pub(crate) fn what_served(folder: &RunFolder) -> Option<String> {
     let program = Program::in_folder(folder)?;
     let started = program.starts?.describe();
@@ -90,10 +91,10 @@ pub(crate) fn what_served(folder: &RunFolder) -> Option<String> {
     ))
 }
 
-/// Plays a simulated run into a folder of its own below `out`, like that of a real one.
+/// Runs and checks a simulation, writing a run directory under `out` like that of a real run.
 ///
 /// # Errors
-/// If the folder cannot be written.
+/// If the directory cannot be written.
 pub(crate) fn of_simulated(out: &Path, plan: &Plan) -> Result<RunFolder> {
     let folder = RunFolder::create(out, plan.system.name(), plan.seed).map_err(results_error)?;
     folder::fill(&folder, plan)?;
@@ -101,7 +102,7 @@ pub(crate) fn of_simulated(out: &Path, plan: &Plan) -> Result<RunFolder> {
     Ok(folder)
 }
 
-/// Judges a run, and hands over what came of it.
+/// Checks a run and passes the report and its inputs to `write`.
 pub(crate) fn of_report(
     folder: &RunFolder,
     write: impl FnOnce(&Report, &Material<'_>) -> Result<()>,
@@ -122,11 +123,11 @@ pub(crate) fn of_report(
     write(&report, &material)
 }
 
-/// The traces of the run's nodes. What is wrong with one, the judge says. Read after the
-/// history: if that has an end, the nodes had ended by then, and the traces are whole.
+/// Reads the traces of the run's nodes; the checker reports any defects. Call this after reading
+/// the history: if the history is complete, the nodes have exited and the traces are complete too.
 pub(crate) fn read_traces(folder: &RunFolder, history: &History) -> NodeTraces {
     let header = history.header.as_ref().filter(|header| header.traces);
-    // A spare node that no fault took has written nothing.
+    // A spare node that was never started has no trace.
     let nodes = header.iter().flat_map(|header| header.nodes.iter().chain(&header.spares));
     NodeTraces::read(nodes.map(|node| {
         let opened = folder.node(node).open_trace();
@@ -134,8 +135,8 @@ pub(crate) fn read_traces(folder: &RunFolder, history: &History) -> NodeTraces {
     }))
 }
 
-/// Writes the plan that strikes the same nodes again, if any fault struck. It is a convenience, and
-/// no reason to lose a run.
+/// Writes a plan that repeats the run's faults on the same nodes, if any were injected. A failure
+/// is only logged, because the file is not essential.
 pub(crate) fn store_replay(folder: &RunFolder, history: &History) {
     let Some(plan) =
         codec::read_file(folder.plan()).ok().and_then(|text| Plan::from_json(&text).ok())

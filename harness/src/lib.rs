@@ -1,5 +1,5 @@
-//! The program: plan, sandbox, systems, runner, recorder, results and report behind the one binary
-//! `squall`.
+//! The Squall test harness behind the `squall` binary: plans, sandbox, systems under test, runner,
+//! recorder, results and reports.
 //!
 //! ```
 //! use squall::plan::Plan;
@@ -15,9 +15,9 @@
 //! assert_eq!(plan.expect("the rest may be left out").system.nodes(), 5);
 //! ```
 //!
-//! Main decision: one run is one process tree in one sandbox, and after the plan data flows one
-//! way; every stage can be run again alone from its file. The decision not taken was a long-lived
-//! daemon that owns clusters: a crashed daemon leaks, a dead process tree cannot.
+//! Each run is one process tree in one sandbox. There is no daemon that owns clusters, because a
+//! crashed daemon would leak them. Data flows one way from the plan, and each stage can be rerun
+//! alone from its input file.
 
 pub(crate) mod build;
 pub(crate) mod campaign;
@@ -49,7 +49,7 @@ pub mod supervise;
 pub mod systems;
 pub(crate) mod tasks;
 
-// Names by which other programs know these modules.
+// Re-exports under the paths that external users rely on.
 pub use self::campaign::{fuzz, zoo};
 pub use self::plan::schedule;
 pub use self::run::{clocks, cluster, record};

@@ -1,4 +1,4 @@
-//! The harness's own log: to the run's folder in full, warnings to stderr.
+//! Sets up logging: everything goes to a file in the run directory, and warnings also to stderr.
 
 use std::fs::OpenOptions;
 use std::path::Path;
@@ -9,7 +9,7 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-/// Starts the log of a node: everything a person may want to know, to stderr.
+/// Initialises logging for a node, at level INFO and above, to stderr.
 pub fn to_stderr() {
     tracing_subscriber::registry()
         .with(
@@ -21,10 +21,10 @@ pub fn to_stderr() {
         .init();
 }
 
-/// Starts the log of a run.
+/// Initialises logging for a run: DEBUG and above to `path`, warnings also to stderr.
 ///
 /// # Errors
-/// If the file cannot be made.
+/// If the file cannot be opened.
 pub fn to_file(path: &Path) -> Result<()> {
     let file = OpenOptions::new()
         .create(true)

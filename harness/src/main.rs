@@ -1,4 +1,4 @@
-//! The binary `squall`.
+//! Entry point of the `squall` binary.
 
 #[global_allocator]
 static ALLOCATOR: squall::memory::Explained = squall::memory::Explained;

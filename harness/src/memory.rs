@@ -1,9 +1,7 @@
-//! What happens when the system refuses memory: `squall check` says what to do and ends, where Rust
-//! would end it by a signal.
+//! Handles running out of memory: `squall check` prints advice and exits, instead of aborting.
 //!
-//! A judge takes memory in a thousand places, and most are in packages of others. So this asks at
-//! the one place that all of them go through. Every other command, and every node, keeps Rust's own
-//! way.
+//! The checker allocates in many places, mostly in dependencies, so failures are caught in the
+//! global allocator. All other commands and the nodes keep Rust's default behaviour.
 
 mod group;
 
@@ -14,22 +12,21 @@ use std::sync::atomic::{AtomicBool, Ordering};
 pub(crate) use self::group::watch as watch_limit;
 use crate::exit;
 
-/// Whether a refusal ends the program with a sentence.
+/// True if a failed allocation prints a message and exits instead of aborting.
 static IS_EXPLAINED: AtomicBool = AtomicBool::new(false);
 
-/// Ends the program with a sentence and the exit code of `unknown` as soon as the system refuses
-/// memory.
+/// Makes any later allocation failure print a message and exit with the code for `unknown`.
 pub(crate) fn explain_refusals() {
     IS_EXPLAINED.store(true, Ordering::Relaxed);
 }
 
-/// The allocator of the system, which says why it ends. The program takes it, and not the library, so
-/// that other programs keep their own.
+/// The system allocator, with an optional message on allocation failure. Only the binary installs
+/// it, so that users of the library keep their own allocator.
 #[derive(Debug)]
 pub struct Explained;
 
-// SAFETY: every method is the system allocator's, with the arguments that the caller vouches for,
-// and returns what that returned. What is done about a null neither allocates nor unwinds.
+// SAFETY: each method forwards its arguments to the system allocator and returns its result. The
+// handling of a null pointer neither allocates nor unwinds.
 #[allow(unsafe_code)]
 unsafe impl GlobalAlloc for Explained {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
@@ -57,24 +54,24 @@ fn explained(memory: *mut u8, size: usize) -> *mut u8 {
     memory
 }
 
-/// Says what was refused and ends the program.
+/// Reports a failed allocation of `size` bytes and exits.
 #[cold]
 fn end(size: usize) -> ! {
     let size = size.div_ceil(1 << 20);
     end_with(format_args!("failed to allocate {size} MiB of memory"))
 }
 
-/// Says that the limit of a control group is reached and ends the program.
+/// Reports that the cgroup's memory limit was reached and exits.
 fn end_at_limit(limit: u64) -> ! {
     end_with(format_args!("the memory limit of {} MiB was reached", limit >> 20))
 }
 
-/// Ends the program without taking any memory.
+/// Prints the out-of-memory message and exits, without allocating.
 fn end_with(why: std::fmt::Arguments<'_>) -> ! {
     let mut text = [0; 512];
     let length = text.len();
     let mut left = &mut text[..];
-    // There is room for it, and half a sentence is better than none.
+    // The message fits the buffer, and a truncated one would still be useful.
     let _ = write!(
         left,
         "error: {why}, so the history was not checked\nhint: checking needs up to four times the \
@@ -82,8 +79,7 @@ fn end_with(why: std::fmt::Arguments<'_>) -> ! {
          check the start of the file: `head -n 1000000 FILE | squall check -`\n"
     );
     let length = length - left.len();
-    // SAFETY: the bytes are this function's own, and `_exit` runs nothing of this program, which
-    // may hold any lock.
+    // SAFETY: the buffer is local, and `_exit` runs no exit handlers, which might need a held lock.
     #[allow(unsafe_code)]
     unsafe {
         libc::write(libc::STDERR_FILENO, text.as_ptr().cast(), length);

@@ -1,10 +1,11 @@
-//! Waiting with a limit that a busy machine makes longer; see [`squall_nemeses::patience`].
+//! Awaits futures with a deadline that is extended on a busy host; see
+//! [`squall_nemeses::patience`].
 
 use std::pin::pin;
 
 use squall_nemeses::patience::Patience;
 
-/// Awaits `work` as long as the limit lasts; `None` if it was over before.
+/// Awaits `work`, or returns `None` if `deadline` expires first.
 pub(crate) async fn within<T>(limit: &Patience, work: impl Future<Output = T>) -> Option<T> {
     let mut work = pin!(work);
     let mut left = limit.left();

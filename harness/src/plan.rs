@@ -1,8 +1,9 @@
-//! The plan: everything a run will do, as a pure function of version, options and seed.
+//! Defines the plan, which describes everything that a run will do. It is a pure function of
+//! Squall's version, the options and the seed.
 //!
-//! Nothing of this machine stands in it. What the machine or the system cannot do is left out
-//! afterwards, in `resolved.json`, so that the same seed means the same storm everywhere. All
-//! chance is drawn here; at run time only roles are resolved.
+//! A plan holds nothing host-specific. Faults that the host or the system cannot support are
+//! dropped later and recorded in `resolved.json`, so a seed gives the same schedule everywhere. All
+//! random choices are made here; at run time, only roles such as the leader are resolved to nodes.
 
 pub(crate) mod feeds;
 mod injections;
@@ -52,25 +53,25 @@ pub use crate::seed::monotonic_offsets_s;
 use crate::systems::program::Program;
 use crate::systems::{System, SystemPlan};
 
-/// Spare nodes where their number is not said: so that most of those that join have never been
-/// there before, and none costs much.
+/// Default limit on spare nodes: enough that most joining nodes are new, and few enough to be
+/// cheap.
 pub const SPARES_USUAL: u32 = 4;
 
-/// Keys that stay for the whole storm, of each group of clients, where their number is not said.
+/// Default number of keys per client group that stay in use for the whole fault phase.
 pub const LASTING_KEYS_USUAL: u32 = 1;
 
-/// Most spare nodes: the rules on Raft's traces follow 64 nodes, and each has a namespace and a
-/// place in every probe.
+/// Maximum number of spare nodes. The Raft trace checks support 64 nodes, and each spare needs a
+/// namespace and takes part in every probe.
 pub const SPARES_MAX: u32 = 16;
 
-/// Most injections: a day with a fault each second. Each is a task of its own from the beginning of
-/// a run.
+/// Maximum number of injections, about one per second for a day. Each gets its own task at the
+/// start of the run.
 pub const INJECTIONS_MAX: usize = 100_000;
 
-/// The name in a history's header of the level that a system with transactions promises.
+/// History header field that holds the isolation level guaranteed by a transactional system.
 pub(crate) const PROMISES: &str = "promises";
 
-/// Version of the plan's format.
+/// Version of the plan format, stored in `squall_plan`.
 pub const FORMAT: u32 = 1;
 
 /// A complete description of a run: the system, the workload and the fault schedule.
@@ -178,36 +179,36 @@ pub struct Injection {
     pub struck: Option<Struck>,
 }
 
-/// What a plan is drawn from.
+/// The inputs from which a plan is generated.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Decides everything that is left to chance.
+    /// Seed for all random choices.
     pub seed: u64,
-    /// What is tested.
+    /// The system under test.
     pub system: SystemPlan,
-    /// What clients do, but for its seed.
+    /// The clients' workload, including its own seed.
     pub workload: WorkloadPlan,
-    /// Whom clients talk to.
+    /// Policy by which clients choose a node.
     pub bind: Bind,
-    /// How long everything takes.
+    /// Durations of the run's phases.
     pub timing: Timing,
-    /// Which faults, when and how.
+    /// Fault kinds, with their timing and intensity.
     pub faults: Recipe,
-    /// The network wanted, if any.
+    /// The requested network back end, if any.
     pub network: Option<NetworkKind>,
-    /// Whether packets are to be written to files.
+    /// True if packets are to be captured to files.
     pub pcap: bool,
     /// The failure domains of the nodes, if any.
     pub topology: Option<Topology>,
-    /// Spare nodes; none: as many as the schedule can use, up to [`SPARES_USUAL`].
+    /// Number of spare nodes. `None` means as many as the schedule uses, up to [`SPARES_DEFAULT`].
     pub spares: Option<u32>,
 }
 
 impl Plan {
-    /// Draws a plan.
+    /// Generates a plan, including its fault schedule, from `options`.
     ///
     /// # Errors
-    /// One sentence, if not every kind of fault finds a place in it.
+    /// A message if the fault kinds do not fit into the schedule.
     pub fn draw(options: Options) -> Result<Plan, String> {
         let Options {
             seed,
@@ -258,36 +259,35 @@ impl Plan {
         })
     }
 
-    /// Whether a fault of disks is asked for or scheduled, or an event that only a disk of ours can
-    /// hold.
+    /// Returns true if the run needs Squall's FUSE disks, for a disk fault or an fsync trigger.
     pub fn needs_disks(&self) -> bool {
         let of_disks =
             |kind: &str| fault_info(kind).is_ok_and(|info| info.mechanism == Mechanism::Disks);
         self.holds_fsyncs() || self.kinds().into_iter().any(of_disks)
     }
 
-    /// Whether a fault waits for an fsync.
+    /// Returns true if any fault is triggered by an fsync.
     pub fn holds_fsyncs(&self) -> bool {
         self.whens().any(When::is_of_disks)
     }
 
-    /// Whether a fault waits for a point where nodes were crashed least often.
+    /// Returns true if any fault is triggered at the least-tested crash point.
     pub fn has_crash_points(&self) -> bool {
         self.whens().any(|when| *when == (When::CrashPoint {}))
     }
 
-    /// Whether a fault waits for a packet, which the network `switch` alone can hold.
+    /// Returns true if any fault is triggered by a packet, which requires the `switch` network.
     pub fn holds_packets(&self) -> bool {
         self.whens().any(When::is_of_packets)
     }
 
-    /// The events that faults wait for.
+    /// Returns the triggers of all injections that have one.
     fn whens(&self) -> impl Iterator<Item = &When> {
         self.schedule.iter().filter_map(|injection| injection.when.as_ref())
     }
 
-    /// The network that is asked for; where none is, the one that is sure to do what is scheduled.
-    /// What a run has is settled on its machine.
+    /// Returns the requested network back end, or else one that surely supports the schedule. The
+    /// final choice is made at run time.
     pub fn network_kind(&self) -> NetworkKind {
         let needs_switch =
             self.pcap || self.holds_packets() || self.has_latency() || self.has_bad_links();
@@ -298,19 +298,19 @@ impl Plan {
         }
     }
 
-    /// Whether a fault makes links bad in other ways than by a cut between nodes.
+    /// Returns true if the schedule has a link fault other than a partition, such as delay or loss.
     pub fn has_bad_links(&self) -> bool {
         !self.bad_link_kinds().is_empty()
     }
 
-    /// The scheduled kinds of faults that do.
+    /// Returns the scheduled kinds of link faults other than partitions.
     pub fn bad_link_kinds(&self) -> BTreeSet<&'static str> {
         let faults = self.schedule.iter().map(|injection| &injection.fault);
         faults.filter(|fault| fault.mechanism() == Mechanism::Links).map(Fault::kind).collect()
     }
 
-    /// The scheduled kinds of faults that the kernel's network with these abilities cannot do, each
-    /// with its reason.
+    /// Returns the scheduled fault kinds that a `kernel` network with `abilities` cannot inject,
+    /// each with the reason.
     pub fn refused_by(&self, abilities: &Abilities) -> BTreeMap<String, String> {
         let refused = self.schedule.iter().filter_map(|injection| {
             let why = abilities.refuses(&injection.fault.quality()?)?;
@@ -321,30 +321,30 @@ impl Plan {
         refused.collect()
     }
 
-    /// The seed of what is left to chance on the links.
+    /// Returns the seed for the network's random choices, such as which packets to drop.
     pub fn network_seed(&self) -> u64 {
         schedule::generator(self.seed, "network").random()
     }
 
-    /// The kinds of faults that are asked for or scheduled.
+    /// Returns the fault kinds that are requested or scheduled.
     pub fn kinds(&self) -> BTreeSet<&str> {
         let scheduled = self.schedule.iter().map(|injection| injection.fault.kind());
         self.requested.iter().map(String::as_str).chain(scheduled).collect()
     }
 
-    /// Whether a fault waits for what only the nodes' traces tell.
+    /// Returns true if any fault is triggered by an event in the nodes' traces.
     pub fn needs_gates(&self) -> bool {
         self.whens().any(When::is_traced)
     }
 
-    /// Takes kinds of faults out, as if they had not been asked for. Nothing else moves.
+    /// Removes the given fault kinds from the plan. The other injections keep their times.
     pub fn leave_out<K: Ord + std::borrow::Borrow<str>, V>(&mut self, kinds: &BTreeMap<K, V>) {
         self.requested.retain(|kind| !kinds.contains_key(kind.as_str()));
         self.schedule.retain(|injection| !kinds.contains_key(injection.fault.kind()));
     }
 
-    /// The same schedule with another seed: clients do other things, and a simulated cluster has
-    /// other delays.
+    /// Returns this plan with another seed. The fault schedule stays; client operations and
+    /// simulated delays change.
     pub(crate) fn with_seed(&self, seed: u64) -> Plan {
         let mut plan = self.clone();
         if seed != self.seed {
@@ -354,31 +354,31 @@ impl Plan {
         plan
     }
 
-    /// Whether clocks are moved, so that nodes are started with clocks that can be.
+    /// Returns true if the schedule has a clock fault, so that nodes need adjustable clocks.
     pub fn moves_clocks(&self) -> bool {
         self.schedule.iter().any(|injection| injection.fault.mechanism() == Mechanism::Clocks)
     }
 
-    /// What clients do, ready to be asked for operations.
+    /// Instantiates the workload, which then generates the clients' operations.
     ///
     /// # Errors
-    /// One sentence with the option at fault.
+    /// A message that names the invalid option.
     pub fn open_workload(&self) -> Result<OpenWorkload, String> {
         self.workload.open(self.lasting_keys)
     }
 
-    /// The system, ready to be started where the plan places its nodes.
+    /// Instantiates the system under test, configured for the latency of the plan's topology.
     ///
     /// # Errors
-    /// As [`SystemPlan::open`].
+    /// Those of [`SystemPlan::open`].
     pub(crate) fn open_system(&self) -> anyhow::Result<Box<dyn System>> {
         self.open_program(None)
     }
 
-    /// The same, with the program that the user named.
+    /// Like `open_system`, but runs `program` if one is given.
     ///
     /// # Errors
-    /// As [`SystemPlan::open`].
+    /// Those of [`SystemPlan::open`].
     pub(crate) fn open_program(
         &self,
         program: Option<&Program>,
@@ -386,8 +386,8 @@ impl Plan {
         self.system.open_program(self.latency_us().div_ceil(1_000), program)
     }
 
-    /// What clients do about an operation that did not succeed. A store without idempotency keys
-    /// cannot tell a retry from a new operation, whatever it is meant to be.
+    /// Returns the effective retry policy. Idempotent retries become blind ones if the store has no
+    /// idempotency keys.
     pub fn retry(&self) -> Retry {
         match self.workload.options().retry {
             Retry::Idempotent if !self.system.settings().has_idempotency_keys() => Retry::Blind,
@@ -395,12 +395,13 @@ impl Plan {
         }
     }
 
-    /// How long a packet takes at most from node to node while nothing is wrong.
+    /// Returns the highest one-way latency between two nodes in the absence of faults.
     fn latency_us(&self) -> u64 {
         self.topology.as_ref().map_or(0, Topology::farthest_us)
     }
 
-    /// What a history's header says beside its fields.
+    /// Returns the additional fields for the history header. `n_clients` includes the final
+    /// readers.
     pub(crate) fn header_extra(&self, seats: u32) -> serde_json::Map<String, serde_json::Value> {
         let mut extra = self.system.header_extra(seats, !self.workload.options().retry.is_none());
         if self.latency_us() > 0 {
@@ -415,9 +416,10 @@ impl Plan {
         extra
     }
 
-    /// Requested kinds of faults that are outside of the system's declared fault model.
+    /// Returns the requested fault kinds that are outside the system's declared fault model.
     pub fn outside_the_fault_model(&self) -> Vec<&str> {
-        // A system that relies on a file system with a journal promises nothing on one without.
+        // A system that relies on a journalling file system gives no guarantees under strict POSIX
+        // rules.
         let is_too_strict =
             self.disk_rules == Rules::PosixStrict && self.system.disk_rules() != Rules::PosixStrict;
         let is_outside = |info: &FaultInfo| {
@@ -430,10 +432,10 @@ impl Plan {
         self.requested.iter().filter(outside).map(String::as_str).collect()
     }
 
-    /// Checks what the types cannot.
+    /// Checks that the plan's values are in range and consistent with each other.
     ///
     /// # Errors
-    /// One sentence with the value at fault.
+    /// A message that names the invalid value.
     pub fn validate(&self) -> Result<(), String> {
         if self.squall_plan != FORMAT {
             return Err(format!(
@@ -523,7 +525,7 @@ impl Plan {
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
-/// The names of a cluster's nodes: `n1`, `n2`, …
+/// Returns the names of `count` nodes: `n1`, `n2`, …
 pub fn node_names(count: u32) -> Vec<String> {
     (1..=count).map(|number| format!("n{number}")).collect()
 }

@@ -1,26 +1,26 @@
-//! Where a run keeps its files: the one place that knows the layout of a run folder.
+//! Defines the layout of a run directory, and creates such directories.
 //!
 //! ```text
 //! DIR/latest -> 20260214T093012Z-quorum-seed7      replaced atomically by every new run
 //! DIR/20260214T093012Z-quorum-seed7/
-//!   plan.json  resolved.json  doctor.json          what was meant, what this machine could, what it is
-//!   replay.json                                    the plan with whom each fault struck
-//!   program.json  machine.json                     the program under test, and the machine
-//!   upgrade.json                                   the program that the nodes ran at first
-//!   history.jsonl                                  what happened: the only input of the judge
-//!   history.sqh                                    the same as bytes that load fast; never judged unless it is named itself
-//!   verdict.json  report.txt                       what it is worth
-//!   report.html  report.json                       the same to look at, and as data
-//!   witness.txt  witness.jsonl                     the proof, when a rule is broken
-//!   squall.log                                     the harness's own log
-//!   clients.log                                    what client programs of a cluster file complain about
+//!   plan.json  resolved.json  doctor.json    the plan, its supported part, machine features
+//!   replay.json                              the plan with each fault's actual targets
+//!   program.json  machine.json               the program under test, and the machine
+//!   upgrade.json                             the program that the nodes ran before an upgrade
+//!   history.jsonl                            the history: the only input of the checker
+//!   history.sqh                              a fast binary copy; checked only if named itself
+//!   verdict.json  report.txt                 the check result
+//!   report.html  report.json                 the report as a page and as data
+//!   witness.txt  witness.jsonl               the counterexample, if a rule is violated
+//!   squall.log                               the harness's own log
+//!   clients.log                              stderr of a cluster file's client programs
 //!   nodes/n1/{data/, log.txt, trace.jsonl, command.txt}   `squall fuzz` packs data and trace
-//!   nodes/n1/status.json                           how the node was, when a violation stopped the run
+//!   nodes/n1/status.json                     the node's status when a violation stopped the run
 //! ```
 //!
-//! A run folder is never used twice: its name is taken with `mkdir`, which fails if it exists, so
-//! that two runs that start in the same second cannot share one. Everything but the history can be
-//! written again from the history.
+//! A run directory is never reused: its name is claimed with `mkdir`, which fails if it exists, so
+//! two runs that start in the same second cannot share one. The check results and reports can be
+//! regenerated from the history.
 
 use std::cmp::Reverse;
 use std::fs;
@@ -51,39 +51,37 @@ pub(crate) mod stored;
 #[cfg(test)]
 mod tests;
 
-/// The name under which the newest run of a results folder can be reached.
+/// Name of the symbolic link to the newest run in a results directory.
 pub const LATEST: &str = "latest";
 
-/// Folder of a recording in the folder of its run.
+/// Name of the subdirectory of a run that holds its deterministic recording.
 pub(crate) const EXACT: &str = "exact";
 
-/// 100 runs of one system and one seed within one second: past that something else is wrong than a
-/// name that is taken.
+/// Maximum attempts to find an unused directory name. More runs of one system and seed within a
+/// second point to a different problem.
 const NAME_ATTEMPTS: u32 = 100;
 
-/// Longest name that goes into a folder name, in characters. Names of files end
-/// at 255 bytes.
+/// Maximum characters of a name used in a directory name; file names are limited to 255 bytes.
 const NAME_CHARS_MAX: usize = 80;
 
-/// One run's folder. Its methods name every file in it; none of them touches the disk unless it
-/// says so.
+/// The directory of one run. Its methods return the paths of the run's files, and access the disk
+/// only where documented.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunFolder {
     root: PathBuf,
 }
 
 impl RunFolder {
-    /// Makes a new folder `<UTC time>-<system>-seed<seed>[-k]` in `out_dir` (made if absent) and
-    /// points `latest` at it.
+    /// Creates the directory `<UTC time>-<system>-seed<seed>[-k]` in `out_dir`, which is created if
+    /// needed, and points `latest` at it.
     ///
-    /// To be called before the sandbox is entered: inside, `out_dir` is read-only but for the
-    /// folder made here.
+    /// Call this before entering the sandbox, in which only the new directory is writable.
     ///
     /// # Errors
-    /// [`ResultsError::NotWritable`] where `out_dir` does not let a folder be made;
-    /// [`ResultsError::Io`] for a full or failing disk. A `latest` that cannot be replaced
-    /// (somebody made a folder of that name, the file system has no links) is only logged: it is a
-    /// convenience, and no reason to lose a run.
+    /// [`ResultsError::NotWritable`] if the directory cannot be created in `out_dir`, or
+    /// [`ResultsError::Io`] for a full or failing disk. A failure to replace `latest` (for example,
+    /// on a file system without symbolic links) is only logged, because the link is just a
+    /// convenience.
     pub fn create(out_dir: &Path, system: &str, seed: u64) -> Result<RunFolder, ResultsError> {
         RunFolder::create_at(out_dir, system, seed, Utc::now())
     }
@@ -106,11 +104,10 @@ impl RunFolder {
         Ok(folder)
     }
 
-    /// Points `out_dir/latest` at this folder. The new link is made beside and renamed over the old
-    /// one, so that a reader sees either, never none.
+    /// Points `out_dir/latest` at this directory. The link is replaced atomically by a rename.
     fn become_latest(&self, out_dir: &Path) -> io::Result<()> {
         let Some(name) = self.root.file_name() else { return Ok(()) };
-        // The run's own name is unique, so no two runs meet at the intermediate link.
+        // The run's name is unique, so no two runs use the same temporary link.
         let beside = out_dir.join(format!(".latest-{}", name.to_string_lossy()));
         std::os::unix::fs::symlink(name, &beside)?;
         fs::rename(&beside, out_dir.join(LATEST)).inspect_err(|_| {
@@ -119,9 +116,10 @@ impl RunFolder {
         })
     }
 
-    /// Removes the folder of a run that never began. `latest` names the run before again.
+    /// Removes the directory of a run that never started, and points `latest` at the previous run.
     pub fn discard(&self) {
-        // Best effort: what is left is an empty folder, and a link that the next run replaces.
+        // Best effort: at worst this leaves an empty directory and a link that the next run
+        // replaces.
         let _ = fs::remove_dir_all(&self.root);
         let Some(out_dir) = self.root.parent() else { return };
         if fs::canonicalize(out_dir.join(LATEST)).is_ok() {
@@ -133,29 +131,29 @@ impl RunFolder {
         };
     }
 
-    /// The newest run in a results folder of which this is true.
+    /// Returns the newest run in `out_dir` that satisfies `predicate`.
     pub(crate) fn newest(out_dir: &Path, is_it: impl Fn(&RunFolder) -> bool) -> Option<RunFolder> {
         let entries = fs::read_dir(out_dir).into_iter().flatten().flatten();
         let folders = entries.filter(|entry| entry.file_name() != LATEST);
         let mut runs: Vec<RunFolder> = folders.map(|entry| RunFolder::at(entry.path())).collect();
-        // Names begin with the time of the run.
+        // Directory names begin with the run's start time.
         runs.sort_by_key(|run| Reverse(run.name()));
         runs.into_iter().find(is_it)
     }
 
-    /// Gives back the disk space that nodes reserved and did not use. To be called when they have
-    /// ended.
+    /// Frees the disk space that nodes preallocated but did not use. Call it after they have
+    /// exited.
     pub fn release_space(&self) {
         if let Err(error) = sparse::make_holes(&self.nodes()) {
             tracing::debug!(%error, "cannot free the unused disk space that the nodes preallocated for their files");
         }
     }
 
-    /// Makes a folder of exactly this path, for supervisors that have chosen the name. No `latest`
-    /// is touched.
+    /// Creates a run directory at exactly `path`, for supervisors that choose the name. Does not
+    /// update `latest`.
     ///
     /// # Errors
-    /// As [`RunFolder::create`]; a folder that exists is [`ResultsError::NotWritable`].
+    /// As for [`RunDirectory::create`]. An existing directory gives [`ResultsError::NotWritable`].
     pub fn create_exactly(path: &Path) -> Result<RunFolder, ResultsError> {
         fs::create_dir(path).map_err(|cause| ResultsError::new(path, cause))?;
         let folder = RunFolder { root: path.to_path_buf() };
@@ -164,231 +162,234 @@ impl RunFolder {
         Ok(folder)
     }
 
-    /// Makes the folder of a run that comes from elsewhere, with its own name or one like it. No
-    /// `latest` is touched.
+    /// Creates the directory for an imported run, under `name` or a variant of it. Does not update
+    /// `latest`.
     pub(crate) fn create_named(out_dir: &Path, name: &str) -> Result<RunFolder, ResultsError> {
         fs::create_dir_all(out_dir).map_err(|cause| ResultsError::new(out_dir, cause))?;
         Ok(RunFolder { root: take_free_name(out_dir, &safe_name(name))? })
     }
 
-    /// The folder at `root`, whose existence the caller vouches for (the inner process of a run is
-    /// told its folder by the outer one).
+    /// Wraps an existing run directory without checking that it exists. For example, the process
+    /// inside the sandbox receives the path from its parent.
     pub fn at(root: impl Into<PathBuf>) -> RunFolder {
         RunFolder { root: root.into() }
     }
 
-    /// The folder itself.
+    /// Returns the path of the run directory.
     pub fn root(&self) -> &Path {
         &self.root
     }
 
-    /// The folder's own name.
+    /// Returns the last component of the path, which is the run's name.
     pub fn name(&self) -> String {
         self.root.file_name().unwrap_or(self.root.as_os_str()).to_string_lossy().into_owned()
     }
 
-    /// What a person should type to name this run, now and later: the folder's own path, as `latest`
-    /// is another run after the next one.
+    /// Returns the path to show in suggested commands. It resolves `latest`, which the next run
+    /// changes.
     pub fn typed(&self) -> PathBuf {
-        // One that was opened as `DIR/latest` is named by what stands there.
+        // If the run was opened as `DIR/latest`, use the link's target.
         let own_name = fs::read_link(&self.root).ok().filter(|name| name.components().count() == 1);
         let path =
             own_name.map_or_else(|| self.root.clone(), |name| self.root.with_file_name(name));
         path.strip_prefix("./").map(Path::to_path_buf).unwrap_or(path)
     }
 
-    /// The same for a file of this run: `DIR/RUN/witness.txt`.
+    /// Like [`RunDirectory::display_path`], but for a file of this run, such as
+    /// `DIR/RUN/witness.txt`.
     pub fn as_typed(&self, file: &Path) -> PathBuf {
         file.strip_prefix(&self.root)
             .map_or_else(|_| file.to_path_buf(), |inside| self.typed().join(inside))
     }
 
-    /// The plan as drawn from version, options and seed.
+    /// Path of `plan.json`, the plan generated from the version, options and seed.
     pub fn plan(&self) -> PathBuf {
         self.root.join("plan.json")
     }
 
-    /// The recording of a run in an emulated machine.
+    /// Path of the directory with the recording of a run in an emulated machine.
     pub(crate) fn exact(&self) -> PathBuf {
         self.root.join(EXACT)
     }
 
-    /// The plan with whom each of its faults struck, to be run again on the same nodes.
+    /// Path of `replay.json`, the plan with each fault's actual targets, for a rerun on the same
+    /// nodes.
     pub fn replay(&self) -> PathBuf {
         self.root.join("replay.json")
     }
 
-    /// What of the plan this machine and system can do, with the back ends chosen.
+    /// Path of `resolved.json`, the part of the plan that this machine and system support, with the
+    /// chosen back ends.
     pub fn resolved(&self) -> PathBuf {
         self.root.join("resolved.json")
     }
 
-    /// The program under test, with its version and hash.
+    /// Path of `program.json`, the version and hash of the program under test.
     pub fn program(&self) -> PathBuf {
         self.root.join("program.json")
     }
 
-    /// The machine of the run, as far as it can change what comes of it.
+    /// Path of `machine.json`, the properties of the machine that can affect the result.
     pub fn machine(&self) -> PathBuf {
         self.root.join("machine.json")
     }
 
-    /// How often the violation of the run came again, once `squall replay` has measured it.
+    /// Path of `rate.json`, the violation's reproduction rate as measured by `squall replay`.
     pub fn rate(&self) -> PathBuf {
         self.root.join("rate.json")
     }
 
-    /// The program that the nodes ran at first, if the run upgraded them.
+    /// Path of `upgrade.json`, the program that the nodes started with if the run upgraded them.
     pub fn upgrade(&self) -> PathBuf {
         self.root.join("upgrade.json")
     }
 
-    /// Packets, a file for each node and one for the clients, if they were asked for.
+    /// Path of the `pcap` directory, with one packet capture per node and one for the clients.
     pub fn packets(&self) -> PathBuf {
         self.root.join("pcap")
     }
 
-    /// What client programs of a cluster file wrote to their standard error.
+    /// Path of `clients.log`, the standard error of a cluster file's client programs.
     pub(crate) fn client_log(&self) -> PathBuf {
         self.root.join("clients.log")
     }
 
-    /// What an examination of clients found.
+    /// Path of `examination.json`, the result of the client self-test.
     pub(crate) fn examination(&self) -> PathBuf {
         self.root.join("examination.json")
     }
 
-    /// What `squall doctor` found when the run started.
+    /// Path of `doctor.json`, the findings of `squall doctor` at the start of the run.
     pub fn doctor(&self) -> PathBuf {
         self.root.join("doctor.json")
     }
 
-    /// The history.
+    /// Path of `history.jsonl`, the run's history.
     pub fn history(&self) -> PathBuf {
         self.root.join("history.jsonl")
     }
 
-    /// The history as bytes; missing if it could not be written.
+    /// Path of `history.sqh`, the history in binary form. It is missing if it could not be written.
     pub fn binary_history(&self) -> PathBuf {
         self.root.join("history.sqh")
     }
 
-    /// The judgement, for programs.
+    /// Path of `verdict.json`, the machine-readable check result.
     pub fn verdict(&self) -> PathBuf {
         self.root.join("verdict.json")
     }
 
-    /// The proof, for people; exists only if a rule is broken.
+    /// Path of `witness.txt`, the counterexample as text. It exists only after a violation.
     pub fn witness_text(&self) -> PathBuf {
         self.root.join("witness.txt")
     }
 
-    /// The proof as a picture; exists only if a rule is broken.
+    /// Path of `witness.svg`, the counterexample as a diagram. It exists only after a violation.
     pub fn witness_picture(&self) -> PathBuf {
         self.root.join("witness.svg")
     }
 
-    /// The proof as a page around the picture; exists only if a rule is broken.
+    /// Path of `witness.html`, the page with the counterexample. It exists only after a violation.
     pub fn witness_page(&self) -> PathBuf {
         self.root.join("witness.html")
     }
 
-    /// The messages around a broken trace rule as a picture; exists only if such a rule is broken.
+    /// Path of `spacetime.svg`, the message diagram. It exists only after a trace rule violation.
     pub fn spacetime_picture(&self) -> PathBuf {
         self.root.join("spacetime.svg")
     }
 
-    /// The same as a page around the picture; exists only if such a rule is broken.
+    /// Path of `spacetime.html`, the page with the message diagram, after a trace rule violation.
     pub fn spacetime_page(&self) -> PathBuf {
         self.root.join("spacetime.html")
     }
 
-    /// The proof as a history that can be judged; exists only if a rule is broken.
+    /// Path of `witness.jsonl`, the counterexample as a checkable history, after a violation.
     pub fn witness_history(&self) -> PathBuf {
         self.root.join("witness.jsonl")
     }
 
-    /// The judgement and all numbers, for people.
+    /// Path of `report.txt`, the check result and all statistics as text.
     pub fn report(&self) -> PathBuf {
         self.root.join("report.txt")
     }
 
-    /// The report as a page.
+    /// Path of `report.html`, the report as a web page.
     pub fn report_page(&self) -> PathBuf {
         self.root.join("report.html")
     }
 
-    /// What the page says, for programs.
+    /// Path of `report.json`, the machine-readable content of `report.html`.
     pub fn report_data(&self) -> PathBuf {
         self.root.join("report.json")
     }
 
-    /// The harness's own log.
+    /// Path of `squall.log`, the harness's own log.
     pub fn log(&self) -> PathBuf {
         self.root.join("squall.log")
     }
 
-    /// The folder of all nodes.
+    /// Path of the directory that contains all node directories.
     pub fn nodes(&self) -> PathBuf {
         self.root.join("nodes")
     }
 
-    /// The bytes of one node's disk while the run lasts, where it has faults of disks.
+    /// Path of the backing store of a node's disk. It exists only during a run with disk faults.
     pub fn disk(&self, id: &str) -> PathBuf {
         self.disks().join(safe_name(id))
     }
 
-    /// The folder of all of them; it goes at the end of a run, since the nodes' data folders show
-    /// the same.
+    /// Path of the directory with all disk backing stores. It is removed after the run, because the
+    /// nodes' data directories have the same contents.
     pub fn disks(&self) -> PathBuf {
         self.root.join("disks")
     }
 
-    /// The folder of one node.
+    /// Returns the directory of the node `id`.
     pub fn node(&self, id: &str) -> NodeFolder {
         NodeFolder { root: self.nodes().join(safe_name(id)) }
     }
 }
 
-/// One node's part of a run folder.
+/// One node's subdirectory of a run directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeFolder {
     root: PathBuf,
 }
 
 impl NodeFolder {
-    /// Makes the folder and its data folder.
+    /// Creates the node's directory and its data directory.
     ///
     /// # Errors
-    /// As [`RunFolder::create`].
+    /// As for [`RunDirectory::create`].
     pub fn create(&self) -> Result<(), ResultsError> {
         fs::create_dir_all(self.data()).map_err(|cause| ResultsError::new(&self.data(), cause))
     }
 
-    /// The folder itself.
+    /// Returns the path of the node's directory.
     pub fn root(&self) -> &Path {
         &self.root
     }
 
-    /// Where the node keeps its data: the only part that disk faults may touch.
+    /// Path of the node's data directory, the only part that disk faults may affect.
     pub fn data(&self) -> PathBuf {
         self.root.join("data")
     }
 
-    /// What the node wrote to stdout and stderr, stamped by the harness.
+    /// Path of `log.txt`, the node's stdout and stderr with timestamps added by the harness.
     pub fn log(&self) -> PathBuf {
         self.root.join("log.txt")
     }
 
-    /// The node's own event stream.
+    /// Path of `trace.jsonl`, the event trace that the node writes.
     pub fn trace(&self) -> PathBuf {
         self.root.join("trace.jsonl")
     }
 
-    /// Opens the event stream, which a night packs when it keeps a run.
+    /// Opens the node's trace, or its gzipped form if a fuzzing campaign has compressed it.
     ///
     /// # Errors
-    /// That of the plain file, if neither can be opened.
+    /// The error for the uncompressed file, if neither can be opened.
     pub fn open_trace(&self) -> io::Result<Box<dyn io::Read + Send>> {
         match fs::File::open(self.trace()) {
             Ok(file) => Ok(Box::new(file)),
@@ -399,23 +400,23 @@ impl NodeFolder {
         }
     }
 
-    /// How it was when a violation stopped the run; exists only then.
+    /// Path of `status.json`, the node's status. It exists only if a violation stopped the run.
     pub fn status(&self) -> PathBuf {
         self.root.join("status.json")
     }
 
-    /// The command line that starts it.
+    /// Path of `command.txt`, the command line that starts the node.
     pub fn command(&self) -> PathBuf {
         self.root.join("command.txt")
     }
 
-    /// The program that served clients there.
+    /// Path of `serving.json`, which identifies the program that served clients on this node.
     pub(crate) fn serving(&self) -> PathBuf {
         self.root.join("serving.json")
     }
 }
 
-/// Makes the first of `name`, `name-2`, `name-3`, … that does not exist.
+/// Creates the first of `name`, `name-2`, `name-3`, … that does not exist, and returns its path.
 fn take_free_name(out_dir: &Path, name: &str) -> Result<PathBuf, ResultsError> {
     let mut path = out_dir.join(name);
     for attempt in 2..=NAME_ATTEMPTS {
@@ -431,8 +432,9 @@ fn take_free_name(out_dir: &Path, name: &str) -> Result<PathBuf, ResultsError> {
     Ok(path)
 }
 
-/// `text` as one path component: letters, digits, `.`, `_` and `-` stay, the rest becomes `-`.
-/// Never empty, `.` or `..`, because a name may come from a plan that somebody sent.
+/// Converts `text` to a safe path component, replacing all but letters, digits, `.`, `_` and `-`
+/// with `-`. The result is never empty, `.` or `..`, because the name may come from an untrusted
+/// plan.
 fn safe_name(text: &str) -> String {
     let kept: String = text
         .chars()

@@ -1,4 +1,4 @@
-//! Seeds, and all that is drawn from them.
+//! Seeds and the deterministic random generators derived from them.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-/// A seed from the machine's chance: 32 bits, so that a person can type it.
+/// Returns a seed from the OS's RNG, limited to 32 bits so that it is easy to type.
 pub(crate) fn draw_seed() -> Result<u64> {
     let mut bytes = [0u8; 4];
     rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty())
@@ -14,9 +14,9 @@ pub(crate) fn draw_seed() -> Result<u64> {
     Ok(u64::from(u32::from_le_bytes(bytes)))
 }
 
-/// Seed of run `number`: the first is the given one, the others follow from it by SplitMix64's
-/// increment, so that neighbouring first seeds share no run. Kept to 53 bits: every JSON reader can
-/// hold it.
+/// Returns the seed of run `number` in a series. Run 0 uses `first`; later runs add multiples of
+/// SplitMix64's increment, so that series with nearby first seeds do not overlap. Derived seeds
+/// have 53 bits, which every JSON parser represents exactly.
 pub(crate) fn derived_seed(first: u64, number: u64) -> u64 {
     if number == 0 {
         first
@@ -25,7 +25,8 @@ pub(crate) fn derived_seed(first: u64, number: u64) -> u64 {
     }
 }
 
-/// A generator of its own for each concern: a draw added in one place moves nothing elsewhere.
+/// Returns an independent RNG for each `purpose`, so that sampling more in one place does not
+/// change results elsewhere. Only the first 24 bytes of `purpose` are used.
 pub fn generator(seed: u64, concern: &str) -> ChaCha8Rng {
     let mut key = [0u8; 32];
     key[..8].copy_from_slice(&seed.to_le_bytes());
@@ -35,16 +36,16 @@ pub fn generator(seed: u64, concern: &str) -> ChaCha8Rng {
     ChaCha8Rng::from_seed(key)
 }
 
-/// Puts items into a drawn order.
+/// Shuffles `items` (Fisher–Yates).
 pub(crate) fn shuffle<T>(items: &mut [T], rng: &mut ChaCha8Rng) {
     for last in (1..items.len()).rev() {
         items.swap(last, rng.random_range(0..=last));
     }
 }
 
-/// By how much each node's CLOCK_MONOTONIC is ahead of the host's, in seconds: less than a year,
-/// and different for each, as on machines that were started at different times. Code that compares
-/// the stamps of two nodes meets it. Only runs with clock faults have it.
+/// Returns a random `CLOCK_MONOTONIC` offset for each node, between an hour and a year, as if the
+/// machines had booted at different times. This exposes code that compares timestamps across nodes.
+/// Only runs with clock faults use it.
 pub fn monotonic_offsets_s(nodes: &[String], seed: u64) -> BTreeMap<String, u64> {
     let mut offsets = generator(seed, "clock.monotonic");
     nodes.iter().map(|node| (node.clone(), offsets.random_range(3_600..365 * 24 * 3_600))).collect()

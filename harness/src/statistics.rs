@@ -1,10 +1,10 @@
-//! What a handful of runs says about a rate, and about a time that was not always reached.
+//! Confidence intervals for failure rates, and survival analysis of the time to find a bug.
 
-/// The 0.975 quantile of the normal distribution: two-sided intervals of 95 %.
+/// The 0.975 quantile of the standard normal distribution, for two-sided 95 % intervals.
 const Z: f64 = 1.959_963_984_540_054;
 
-/// The interval of 95 % in which the rate lies that gave `hits` of `runs` (Wilson 1927): from 0 to
-/// 1 if there was no run.
+/// Returns the 95 % Wilson score interval (Wilson 1927) for `hits` in `runs` trials, or `(0, 1)` if
+/// there were no runs.
 pub(crate) fn wilson(hits: u32, runs: u32) -> (f64, f64) {
     if runs == 0 {
         return (0.0, 1.0);
@@ -17,36 +17,36 @@ pub(crate) fn wilson(hits: u32, runs: u32) -> (f64, f64) {
     ((centre - half).max(0.0), (centre + half).min(1.0))
 }
 
-/// The number of runs without a failure that refute a rate at 95 %: so many all pass in one case of
-/// twenty at most.
+/// Returns how many consecutive passing runs rule out a failure rate of `rate` with 95 %
+/// confidence.
 pub(crate) fn runs_to_refute(rate: f64) -> u32 {
     let runs = 0.05_f64.ln() / (1.0 - rate.clamp(1e-6, 0.999_999)).ln();
     // At least one run, whatever the rate.
     runs.ceil().max(1.0) as u32
 }
 
-/// How long one subject was watched, in seconds, and whether the event came at the end of it. If
-/// not, it was still to come (right-censored).
+/// One observation of a time to an event. If `found` is `false`, observation ended before the event
+/// (right-censored).
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Watched {
     pub(crate) seconds: f64,
     pub(crate) found: bool,
 }
 
-/// The median time to an event, with the interval of 95 %. A bound that the data does not reach is
-/// absent.
+/// An estimated median time to an event with its 95 % confidence interval. A value is `None` if the
+/// data does not determine it.
 #[derive(Debug, Clone, Copy, PartialEq, Default, serde::Serialize)]
 pub(crate) struct Median {
-    /// The time at which half are found.
+    /// The median time.
     pub(crate) seconds: Option<f64>,
-    /// Its lower bound.
+    /// Lower confidence bound.
     pub(crate) from: Option<f64>,
-    /// Its upper bound.
+    /// Upper confidence bound.
     pub(crate) to: Option<f64>,
 }
 
-/// The median of right-censored times: where the survival curve of Kaplan and Meier (1958) falls to
-/// one half; the interval is that of Brookmeyer and Crowley (1982) with Greenwood's variance.
+/// Estimates the median of right-censored times, where the Kaplan–Meier (1958) survival curve falls
+/// to one half. The interval is that of Brookmeyer and Crowley (1982) with Greenwood's variance.
 pub(crate) fn median(watched: &[Watched]) -> Median {
     let mut times: Vec<f64> =
         watched.iter().filter(|one| one.found).map(|one| one.seconds).collect();
@@ -75,9 +75,9 @@ pub(crate) fn median(watched: &[Watched]) -> Median {
     median
 }
 
-/// The largest rate, at 95 % (one-sided), that still gives `events` or fewer in this many runs
-/// often enough: about 3 in `runs` where there was none. Events are rare, so Poisson's distribution
-/// will do; its quantile is Wilson and Hilferty's (1931).
+/// Returns the one-sided 95 % upper confidence bound on a rate, given `events` in `runs`; about
+/// `3 / runs` for no events. Events are rare, so this uses the Poisson distribution, with the
+/// quantile approximation of Wilson and Hilferty (1931).
 pub(crate) fn rate_at_most(events: u32, runs: u32) -> f64 {
     const Z_ONE_SIDED: f64 = 1.644_853_626_951_472;
     if runs == 0 {
@@ -88,17 +88,17 @@ pub(crate) fn rate_at_most(events: u32, runs: u32) -> f64 {
     (next * cube.powi(3) / f64::from(runs)).min(1.0)
 }
 
-/// Runs after which a bug that shows at this rate was seen, at 95 %.
+/// Returns how many runs are needed to hit a bug of this `rate` with 95 % probability.
 pub(crate) fn runs_to_see(rate: f64) -> u32 {
     if rate >= 1.0 { 1 } else { (0.05_f64.ln() / (1.0 - rate).ln()).ceil().clamp(1.0, 1e6) as u32 }
 }
 
-/// The interval in which the median lies, at 95 % or more: between two of the figures, so that it
-/// holds whatever their distribution is. `None` for fewer than six.
+/// Returns a distribution-free confidence interval of at least 95 % for the median, from order
+/// statistics (sign test). Returns `None` for fewer than six samples.
 pub(crate) fn median_interval(figures: &[f64]) -> Option<(f64, f64)> {
     let mut figures = figures.to_vec();
     figures.sort_by(f64::total_cmp);
-    // The chance that fewer than k of n lie on one side of the median is that of as many heads.
+    // The number of samples on one side of the median is binomially distributed with p = 0.5.
     let count = figures.len();
     let mut exactly = 0.5_f64.powi(i32::try_from(count).ok()?);
     let (mut fewer, mut outside) = (exactly, 0);
@@ -160,8 +160,8 @@ mod tests {
         assert_eq!(median(&[]), Median::default());
     }
 
-    /// Remission times of 21 patients under 6-MP (Freireich et al. 1963), the textbook example:
-    /// median 23 weeks, from 13 on.
+    /// The textbook example: remission times of 21 patients under 6-MP (Freireich et al. 1963),
+    /// with a median of 23 weeks and a lower bound of 13.
     #[test]
     fn the_median_and_its_interval_are_those_of_the_textbook() {
         let events = [6.0, 6.0, 6.0, 7.0, 10.0, 13.0, 16.0, 22.0, 23.0].map(found);

@@ -1,4 +1,4 @@
-//! Waiting for a child process while signals ask it to stop.
+//! Waits for a child process while turning termination signals into an orderly stop.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -11,29 +11,28 @@ use nix::poll::{PollFd, PollFlags, PollTimeout};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 
-/// How long a child that was asked to stop may take before it is killed: longer than the longest
-/// single deadline of a run's heal and end (5 s for a probe, 1 s for an operation, 2 s for the
-/// nodes).
+/// Time a child gets to stop before it is killed. It exceeds the timeouts of a run's shutdown (5 s
+/// for a probe, 1 s for an operation, 2 s for the nodes).
 const STOP_GRACE: Duration = Duration::from_secs(15);
 
-/// Signals of this process, read instead of delivered. To be made before the first thread starts.
+/// Receives this process's signals through a `signalfd`. Must be created before any thread starts.
 pub struct Signals(SignalFd);
 
-/// How a child ended.
+/// How a child process exited.
 pub struct Ended {
-    /// Its status.
+    /// The child's exit status.
     pub status: ExitStatus,
-    /// Whether a signal asked it to stop.
+    /// Whether the child was asked to stop because of a signal.
     pub interrupted: bool,
 }
 
 impl Signals {
-    /// Blocks SIGINT, SIGTERM, SIGHUP and SIGCHLD for delivery; a SIGHUP that was ignored (`nohup`)
-    /// stays so. SIGXFSZ is blocked too: a file that may not grow is an error to report, no reason
-    /// to die. Start children with [`spawn_unblocked`].
+    /// Blocks SIGINT, SIGTERM, SIGHUP and SIGCHLD so that they can be read instead. An ignored
+    /// SIGHUP (`nohup`) stays ignored. Also blocks SIGXFSZ, so that exceeding a file size limit is
+    /// an error rather than fatal. Start children with [`spawn_unblocked`].
     ///
     /// # Errors
-    /// If the kernel refuses.
+    /// If the signal mask cannot be set or the `signalfd` cannot be opened.
     pub fn take() -> Result<Signals> {
         let mut watched = SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM, Signal::SIGCHLD]);
         if !is_ignored(Signal::SIGHUP) {
@@ -48,11 +47,11 @@ impl Signals {
         ))
     }
 
-    /// Waits for `child`. The first signal is told to `ask`, the second kills the child, and so
-    /// does a child that does not heed.
+    /// Waits for `child` to exit. The first termination signal calls `request_stop`. A second
+    /// signal, or the end of a grace period, kills the child.
     ///
     /// # Errors
-    /// If waiting itself fails.
+    /// If waiting for or killing the child fails.
     pub fn wait_for(&self, child: &mut Child, mut ask: impl FnMut(&mut Child)) -> Result<Ended> {
         let mut asked_at: Option<Instant> = None;
         loop {
@@ -74,11 +73,10 @@ impl Signals {
         }
     }
 
-    /// Waits for a signal or half a second; how often a person or the system asked this process to
-    /// stop meanwhile.
+    /// Waits up to 500 ms for a signal, and returns the number of termination signals received.
     ///
     /// # Errors
-    /// If waiting itself fails.
+    /// If polling or reading the signals fails.
     pub fn wait(&self) -> Result<usize> {
         let mut polled = [PollFd::new(self.0.as_fd(), PollFlags::POLLIN)];
         match nix::poll::poll(&mut polled, PollTimeout::from(500u16)) {
@@ -88,10 +86,10 @@ impl Signals {
         self.came()
     }
 
-    /// How often a person or the system has asked this process to stop since the last question.
+    /// Returns the number of termination signals received since the last call, without blocking.
     ///
     /// # Errors
-    /// If signals cannot be read.
+    /// If the signals cannot be read.
     pub fn came(&self) -> Result<usize> {
         let mut asked = 0;
         while let Some(signal) = self.0.read_signal().context("cannot read a signal")? {
@@ -101,14 +99,14 @@ impl Signals {
     }
 }
 
-/// Starts a child with no signal blocked: the mask is inherited, and a program that never hears
-/// SIGTERM cannot end in order.
+/// Spawns a child with an empty signal mask. The mask is inherited, and a program with SIGTERM
+/// blocked could not shut down cleanly.
 ///
-/// For the moment of the start our own mask is empty, too: a signal that comes then ends us as it
-/// would have before.
+/// The caller's own mask is empty during the spawn, so a signal at that moment has its default
+/// action.
 ///
 /// # Errors
-/// Those of [`Command::spawn`].
+/// The same as for [`Command::spawn`].
 pub fn spawn_unblocked(command: &mut Command) -> io::Result<Child> {
     let mask = SigSet::thread_get_mask()?;
     SigSet::empty().thread_set_mask()?;
@@ -117,7 +115,7 @@ pub fn spawn_unblocked(command: &mut Command) -> io::Result<Child> {
     child
 }
 
-/// Whether this process was started with the signal ignored (proc(5), `SigIgn`).
+/// Returns whether this process ignores `signal` (`SigIgn` in proc(5)).
 fn is_ignored(signal: Signal) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status

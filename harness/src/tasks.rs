@@ -1,15 +1,16 @@
-//! Tasks of the runtime, compiled for each result, not for each future: a future of its own costs
-//! two thousand lines of machine-independent code.
+//! Spawns Tokio tasks through boxed futures and closures, to reduce compile time. Tokio's task code
+//! is then instantiated once per result type rather than once per future, at about 2,000 lines of
+//! intermediate code each.
 
 use std::any::Any;
 use std::pin::Pin;
 
 use tokio::task::{JoinError, JoinHandle};
 
-/// A future that another thread may run.
+/// A boxed future that can move to another thread.
 pub(crate) type Work<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// Starts a task.
+/// Spawns `future` as a Tokio task, boxing it to limit monomorphisation.
 pub(crate) fn spawn<T: Send + 'static>(
     future: impl Future<Output = T> + Send + 'static,
 ) -> JoinHandle<T> {
@@ -17,7 +18,7 @@ pub(crate) fn spawn<T: Send + 'static>(
     tokio::spawn(work)
 }
 
-/// Does work that blocks its thread, on a thread for such work.
+/// Runs a blocking closure on Tokio's blocking thread pool.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {

@@ -1,8 +1,8 @@
-//! `squall doctor` on machines that refuse: each test takes something away for real and looks at
-//! the reason and the mend.
+//! Tests `squall doctor` on restricted machines. Each test really removes a capability, then checks
+//! the reported cause and remedy.
 //!
-//! Without libtest, because this program is also the probe child (`__probe NAME`) and the patient
-//! (`__report`): both need a process with one thread and a stdout of their own.
+//! The tests run without libtest, because this binary is also the probe child (`__probe NAME`) and
+//! the process under diagnosis (`__report`). Both need a single thread and their own stdout.
 
 #![allow(
     clippy::print_stdout,
@@ -115,7 +115,7 @@ fn examines_this_machine_and_leaves_nothing_behind() {
     assert_nothing_left(&before);
 }
 
-/// Killed after 0, 5, 10 … ms: in the middle of any probe.
+/// Kills the doctor after 0, 5, 10 … ms, so that the kills land inside different probes.
 fn a_killed_examination_leaves_nothing_behind() {
     let before = traces();
     for delay_ms in (0..100).step_by(5) {
@@ -140,8 +140,8 @@ fn an_unknown_probe_is_a_failure_and_no_panic() {
     );
 }
 
-/// Linux before 6.2 refuses such a child after `unshare(CLONE_NEWTIME)`. Probe and run start theirs
-/// by the same function.
+/// Linux before 6.2 refuses `CLONE_VM` after `unshare(CLONE_NEWTIME)`. The probe and real runs
+/// spawn their children with the same function.
 fn a_time_namespace_needs_no_child_that_shares_memory() {
     let said = |verb: &str| {
         let output = own_program(&[verb, "time-namespace"]).output().unwrap();
@@ -188,7 +188,7 @@ fn names_the_container_flags_under_a_seccomp_filter() {
     assert!(report.works(Feature::Pidfd), "what needs no namespace is still probed");
 }
 
-/// As Ubuntu's AppArmor does it: the namespace is made, and useless.
+/// Mimics Ubuntu's AppArmor policy, under which a user namespace can be created but not used.
 fn a_refusal_after_unshare_is_found_by_the_mount() {
     let report =
         report_of(&mut own_program(&["__report", "without-mount"])).expect("runs as a plain child");
@@ -242,8 +242,7 @@ fn an_ordinary_user_is_told_how_to_open_the_devices() {
     );
 }
 
-/// A machine without iptables: everything in the system folders is hidden, the rest of the machine
-/// is as it was.
+/// Simulates a machine without iptables by hiding `/usr/sbin` and `/usr/local/sbin`.
 fn without_iptables_the_main_job_still_runs() {
     let script = "for folder in /usr/sbin /usr/local/sbin; do mount -t tmpfs none $folder; done; PATH=/usr/bin exec \"$0\" __report";
     let Some(report) =
@@ -272,8 +271,8 @@ fn own_program(arguments: &[&str]) -> Command {
     command
 }
 
-/// The report that the command prints; none, with a line that says so, if this machine cannot run
-/// the command.
+/// Runs `command` and parses the doctor report it prints. Skips the test and returns `None` if this
+/// machine cannot run the command.
 fn report_of(command: &mut Command) -> Option<Report> {
     let output = match command.stdin(Stdio::null()).output() {
         Ok(output) => output,
@@ -301,7 +300,7 @@ fn commands(finding: &Finding) -> Vec<&str> {
     finding.mends.iter().map(|mend| mend.command.as_str()).collect()
 }
 
-/// Within 10 s: what a killed parent leaves ends by itself, a moment later.
+/// Allows up to 10 s, because the children of a killed parent take a moment to exit.
 fn assert_nothing_left(before: &BTreeSet<String>) {
     let deadline = Instant::now() + Duration::from_secs(10);
     loop {
@@ -317,7 +316,7 @@ fn assert_nothing_left(before: &BTreeSet<String>) {
     }
 }
 
-/// What a probe could leave behind: mounts, interfaces, cgroups, processes.
+/// Lists the host resources that a probe could leak: mounts, interfaces, cgroups and processes.
 fn traces() -> BTreeSet<String> {
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap();
     let mut traces: BTreeSet<String> = mounts.lines().map(str::to_owned).collect();
@@ -342,7 +341,7 @@ fn traces() -> BTreeSet<String> {
     traces
 }
 
-/// True for another process of this program, dead ones left out (a zombie has no program).
+/// Returns whether `pid` is another process of this binary. Zombies have no `exe` and do not count.
 fn is_probe(pid: &str) -> bool {
     pid.parse() != Ok(std::process::id())
         && std::fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|program| program == own_path())
@@ -358,7 +357,7 @@ fn names_in(folder: &str) -> Vec<String> {
 }
 
 mod seccomp {
-    //! The default profile of a container engine, as far as it matters here.
+    //! Seccomp filters that mimic a container engine's default profile and older kernels.
 
     /// Makes these system calls fail with EPERM in this process and its children.
     pub(super) fn forbid(forbidden: &[libc::c_long]) {
@@ -383,8 +382,8 @@ mod seccomp {
         install(&mut program);
     }
 
-    /// Makes `clone` with `CLONE_VM` fail with EINVAL. The flags of `clone3` cannot be seen by a
-    /// filter: it is missing, so that the C library calls `clone`.
+    /// Makes `clone` with `CLONE_VM` fail with EINVAL. A filter cannot inspect the flags of
+    /// `clone3`, so that call fails with ENOSYS and the C library falls back to `clone`.
     pub(super) fn refuse_shared_memory() {
         let load = |at: usize| {
             filter(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, u32::try_from(at).unwrap())

@@ -1,8 +1,7 @@
-//! What the recorder leaves behind when it does not end by itself: killed at once, or on a disk
-//! that is full.
+//! Tests the history that the recorder leaves when it is killed or its disk is full.
 //!
-//! Both need a process of their own. It is this test program again, told by its environment where
-//! to record.
+//! Both cases need a separate process, so the tests re-execute this binary and pass the output
+//! directory in an environment variable.
 
 #[path = "common/requirements.rs"]
 #[allow(dead_code, unreachable_pub, reason = "shared with other test programs")]
@@ -29,7 +28,7 @@ fn history_in(folder: &Path) -> PathBuf {
     folder.join("history.jsonl")
 }
 
-/// Four clients of one register, for ever; ends when nothing can be recorded any more.
+/// Runs four clients against one register until the recorder fails.
 #[test]
 #[ignore = "the entry point of a child process of other tests"]
 fn a_child_records_until_it_cannot() {
@@ -90,12 +89,13 @@ async fn work(
     }
 }
 
-/// What was left can be read, and nothing in it was seen before somebody began to write it.
+/// Asserts that the partial history parses, and that every value read has an earlier write
+/// invocation.
 fn check_prefix(folder: &Path) {
     let bytes = fs::read(history_in(folder)).expect("the child made it");
     let history = History::read(&bytes[..]).expect("a prefix is a history");
     assert!(history.operations.len() > 500, "only {} operations", history.operations.len());
-    // Operations come in the order of their invocation lines, completions carry their own.
+    // Operations are ordered by invocation line; each also records its completion line.
     let written: BTreeSet<(i64, u64)> = history
         .operations
         .iter()
@@ -113,7 +113,7 @@ fn check_prefix(folder: &Path) {
     }
 }
 
-/// This test program, as the recording child.
+/// Returns a command that re-executes this binary as the recording child.
 fn child() -> Command {
     let mut child = Command::new(std::env::current_exe().expect("a running program has a path"));
     child.args(["--ignored", "--exact", CHILD, "--nocapture"]);
@@ -162,7 +162,7 @@ fn a_full_disk_ends_the_load_and_leaves_a_prefix() {
     );
 }
 
-/// `unshare` with a mount namespace of its own, if this machine lets us have one.
+/// Returns an `unshare` command for a new mount namespace, or skips the test if none is allowed.
 fn mount_namespace() -> Option<Command> {
     for flags in [&["--user", "--map-root-user", "--mount"][..], &["--mount"]] {
         let tried = Command::new("unshare").args(flags).arg("true").output();

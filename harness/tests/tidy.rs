@@ -1,5 +1,5 @@
-//! Rules of the house that a compiler does not know: who may depend on whom, headers, and documents
-//! that name real files.
+//! Enforces repository rules that the compiler cannot: allowed dependencies, module headers, and
+//! that documents name only existing files.
 
 #[path = "tidy/imports.rs"]
 mod imports;
@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Crate folder, our crates it may use, packages it may use (ARCHITECTURE.md, "The folders").
-/// Development dependencies count too.
+/// Each crate's directory, with the workspace crates and external packages it may depend on (see
+/// ARCHITECTURE.md). Development dependencies count too.
 const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     (
         "checker",
@@ -122,7 +122,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ),
 ];
 
-/// What the judge must never touch, as it is written in code.
+/// Source patterns for I/O, clocks and threads, which the checker must not use.
 const FORBIDDEN_IN_CHECKER: &[&str] = &[
     "std::fs",
     "std::net",
@@ -133,11 +133,10 @@ const FORBIDDEN_IN_CHECKER: &[&str] = &[
     "thread::",
 ];
 
-/// The checker's one file that may start threads: what it does with them cannot be seen in its
-/// answer.
+/// The only checker file that may start threads. Its results do not depend on scheduling.
 const MAY_START_THREADS: &str = "checker/src/parallel.rs";
 
-/// Folders the owner fixed, and hidden ones; nothing else may stand at the top.
+/// The only directories allowed at the top level, apart from hidden ones.
 const TOP_FOLDERS: &[&str] =
     &["harness", "workloads", "nemeses", "checker", "node", "results", "docs", "target"];
 
@@ -156,7 +155,7 @@ fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
             let path = entry.expect("entries can be read").path();
             let name = path.file_name().expect("entries have names").to_string_lossy().into_owned();
             if path.is_dir() && !path.is_symlink() {
-                // Results are data, and hidden folders are not ours to tidy but for the CI's.
+                // Skip build output, results, and hidden directories other than `.ci`.
                 let skipped = name == "target"
                     || (name.starts_with('.') && name != ".ci")
                     || path == root().join("results");
@@ -180,7 +179,7 @@ fn shown(path: &Path) -> String {
     path.strip_prefix(root()).expect("it is in the repository").display().to_string()
 }
 
-/// Names in every `[…dependencies]` table of a manifest.
+/// Returns the names in every `[…dependencies]` table of a manifest.
 fn dependencies(manifest: &str) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     let mut inside = false;
@@ -242,8 +241,7 @@ fn only_the_command_line_and_the_report_print_to_stdout() {
         let name = shown(&path);
         let text = read(&path);
         let code = imports::non_test_tokens(&text).concat();
-        // The links of the sandbox's chain answer each other through their standard output, which
-        // is a pipe there.
+        // The sandbox's processes communicate through their standard output, which is a pipe.
         let may_print = ["harness/src/cli", "harness/src/report", "harness/src/sandbox"]
             .iter()
             .any(|place| name.starts_with(place));
@@ -306,7 +304,7 @@ fn only_the_folders_the_owner_fixed_stand_at_the_top() {
 const USER_FILES: &[&str] =
     &["squall.toml", "gate.toml", "maelstrom.toml", "sentinel.toml", "NAME.toml"];
 
-/// Words between backticks and link targets that look like paths of this repository.
+/// Returns the code spans and link targets in `text` that look like paths in this repository.
 fn paths_named_in(text: &str) -> Vec<String> {
     let mut named = Vec::new();
     let mut words: Vec<&str> = text.split('`').skip(1).step_by(2).collect();
@@ -328,7 +326,7 @@ fn paths_named_in(text: &str) -> Vec<String> {
     named
 }
 
-/// `a/{b,c}/d` as `a/b/d`, `a/c/d`.
+/// Expands `a/{b,c}/d` to `a/b/d` and `a/c/d`.
 fn expand(path: &str) -> Vec<String> {
     match (path.find('{'), path.find('}')) {
         (Some(open), Some(close)) if open < close => path[open + 1..close]
@@ -350,8 +348,7 @@ fn documents_name_only_files_that_exist() {
     for document in documents {
         let beside = document.parent().expect("files have folders").to_owned();
         for path in paths_named_in(&read(&document)).iter().flat_map(|path| expand(path)) {
-            // A run's files are named by their place in a results folder, and exist only after a
-            // run.
+            // Paths in a results directory exist only after a run.
             let of_a_run = path.starts_with("results/") && !path.ends_with(".md");
             if !of_a_run && !root().join(&path).exists() && !beside.join(&path).exists() {
                 wrong.entry(shown(&document)).or_default().push(path);

@@ -1,9 +1,9 @@
-//! What a clock fault costs: the change, and each reading of the clock. `cargo bench -p
-//! squall-nemeses --bench clock`.
+//! Measures the cost of a clock fault: changing the skew, and reading the clock. Run it with `cargo
+//! bench -p squall-nemeses --bench clock`.
 //!
-//! Figures to hold (issue 5): a change under 10 us, a reading under 15 ns more than without. The
-//! readings are timed in a process of their own, this binary again, once as it is and once
-//! redirected, turn by turn in one run.
+//! Targets (issue 5): a change takes under 10 us, and a reading under 15 ns more than without
+//! redirection. Readings are timed in child processes of this binary, alternately with and without
+//! redirection.
 
 #![allow(
     clippy::print_stdout,
@@ -63,7 +63,7 @@ fn sets(page: &mut Page) -> String {
     format!("{median_us:.2} us median, {:.2} us at the 99th percentile", took_us[SETS * 99 / 100])
 }
 
-/// How long a reading of the wall clock takes, in ns.
+/// Returns the mean time of one wall-clock reading in the child that `start` spawns.
 fn reading_ns(start: impl FnOnce(&mut Command) -> std::io::Result<Child>) -> f64 {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.env(READER, "1").stdout(Stdio::piped());
@@ -75,7 +75,7 @@ fn reading_ns(start: impl FnOnce(&mut Command) -> std::io::Result<Child>) -> f64
 }
 
 fn print_reading_ns() {
-    // Monotonic is never moved.
+    // The monotonic clock is never skewed, so it can time the loop.
     let start = Instant::now();
     for _ in 0..READINGS {
         black_box(clock_gettime(ClockId::CLOCK_REALTIME).unwrap());

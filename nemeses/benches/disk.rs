@@ -1,10 +1,9 @@
-//! What a disk that can lose power costs, beside the folder below it: `cargo bench -p
-//! squall-nemeses --bench disk`.
+//! Compares the fault-injecting FUSE disk with the plain directory beneath it. Run it with `cargo
+//! bench -p squall-nemeses --bench disk`; it needs root and `/dev/fuse`.
 //!
-//! One item is one operation. `append_and_sync` is what a write-ahead log does; `unsynced_writes`
-//! what a store does that syncs later; `power_cut` is everything from the cut to the first answer
-//! of the new mount, with 200 appended and 200 overwritten pages to undo. It needs root and
-//! `/dev/fuse`.
+//! One item is one operation. `append_and_sync` models a write-ahead log, and `unsynced_writes` a
+//! store that syncs later. `power_cut` covers the time from the cut to the first response of the
+//! new mount, with 200 appended and 200 overwritten pages to undo.
 
 #![allow(clippy::unwrap_used, reason = "a bench that cannot have its disk has nothing to measure")]
 
@@ -25,14 +24,14 @@ const N_WRITES: u64 = 8_192;
 
 #[allow(unsafe_code, reason = "rustix marks every unshare(2) unsafe, for the sake of CLONE_FILES")]
 fn main() {
-    // SAFETY: a mount namespace of its own takes no descriptor from any thread, and there is only
-    // this one.
+    // SAFETY: unsharing only the mount namespace takes no descriptor from any thread, and the
+    // process has a single thread.
     unsafe { unshare_unsafe(UnshareFlags::NEWNS) }.unwrap();
     mount_change("/", MountPropagationFlags::REC | MountPropagationFlags::PRIVATE).unwrap();
     divan::main();
 }
 
-/// A mounted disk, or with `None` the folder it would stand in.
+/// A mounted disk or, if `caching` is `None`, a plain directory as the baseline.
 struct Machine {
     disk: Disk,
     mount: PathBuf,

@@ -1,9 +1,9 @@
-//! How long a partition takes from the command to its effect, and a heal to the first packet:
+//! Measures how long a partition and a heal take to have an effect. Run it with
 //! `cargo bench -p squall-nemeses`.
 //!
-//! One of five nodes is isolated while a datagram with its own time of sending leaves it every 50
-//! us. The effect is the last datagram that got through; the heal is the first that does again. The
-//! figure to hold is 10 ms for the median (issue 2).
+//! One of five nodes is isolated while it sends a timestamped datagram every 50 us. The partition
+//! takes effect at the last datagram that gets through, and the heal at the first that arrives
+//! afterwards. The target is a median of 10 ms (issue 2).
 
 #[path = "../tests/support/mod.rs"]
 mod support;
@@ -23,7 +23,7 @@ use support::Star;
 const MARK: &str = "SQUALL_NEMESES_BENCH";
 const ROUNDS: usize = 51;
 const SPACING: Duration = Duration::from_micros(50);
-/// Longer than any datagram is on its way.
+/// Wait that exceeds the transit time of any datagram.
 const SETTLE: Duration = Duration::from_millis(5);
 const BOUND: Duration = Duration::from_secs(10);
 
@@ -81,12 +81,12 @@ fn measure(star: &Star, links: &Links) {
     print_line(&format!("{:<16}{}", links.back_end().name(), text.join("   ")));
 }
 
-/// Datagrams from n1 to n2 that carry their time of sending.
+/// A stream of datagrams from n1 to n2, each carrying its send time.
 struct Flow {
     sender: UdpSocket,
     receiver: UdpSocket,
     start: Instant,
-    /// Of each one that arrived: when it was sent, when it arrived.
+    /// Send time and arrival time of each datagram that arrived.
     arrived_us: Mutex<Vec<(u64, u64)>>,
     stop: AtomicBool,
 }
@@ -115,7 +115,7 @@ impl Flow {
 
     fn send(&self) {
         while !self.stop.load(Ordering::Relaxed) {
-            // A full buffer is as good as a lost datagram.
+            // A send that fails on a full buffer counts as a lost datagram.
             let _ = self.sender.send(&self.now_us().to_be_bytes());
             std::thread::sleep(SPACING);
         }
@@ -134,12 +134,12 @@ impl Flow {
         self.arrived_us.lock().expect("no holder of this lock panics")
     }
 
-    /// When the last one that arrived was sent.
+    /// Returns the send time of the last datagram that arrived.
     fn last_sent_us(&self) -> u64 {
         self.log().last().map_or(0, |(sent_us, _)| *sent_us)
     }
 
-    /// Waits for one that was sent after `moment_us`, and returns when it arrived.
+    /// Waits for a datagram that was sent after `moment_us`, and returns its arrival time.
     fn first_after(&self, moment_us: u64) -> u64 {
         loop {
             if let Some((_, arrived_us)) =

@@ -1,11 +1,15 @@
-//! What the user-space network costs and how exact it is: `cargo bench -p squall-nemeses --bench
-//! switch`.
+//! Measures the cost and the accuracy of the user-space switch. Run it with `cargo bench -p
+//! squall-nemeses --bench switch`.
 //!
-//! First figures of whole networks, by programs of our own over UDP and TCP, the kernel's star
-//! beside the switch; the figures to hold are those of issue 5: at least 8 Gbit/s in large sends,
-//! less than 20 us added one way at the median, 50 ms within 50.0 and 50.3 ms at the 99th
-//! percentile, 10 % loss within its binomial interval over 10 000 packets, cut and heal below 0.2
-//! ms at the median. Then, by divan, what a change and a question cost.
+//! The first part sends UDP and TCP traffic through the kernel's star network and through the
+//! switch. Its targets (issue 5) are:
+//! - at least 8 Gbit/s with large sends;
+//! - a median of less than 20 us of added one-way latency;
+//! - 50.0 to 50.3 ms at the 99th percentile for a delay of 50 ms;
+//! - 10 % loss within its binomial interval over 10 000 packets;
+//! - a median below 0.2 ms for a cut and for a heal.
+//!
+//! The second part uses divan to time a change of links and a query of their counters.
 
 #[path = "../tests/support/mod.rs"]
 mod support;
@@ -28,7 +32,7 @@ const STREAM: Duration = Duration::from_secs(2);
 const DATAGRAMS: u32 = 5000;
 const ROUNDS: usize = 101;
 
-/// What divan measures with.
+/// The switch that the divan benchmarks use.
 static SWITCH: OnceLock<Switch> = OnceLock::new();
 
 fn main() {
@@ -41,8 +45,8 @@ fn main() {
     {
         let star = Star::new(2);
         print_line(&format!("kernel  {}", plain(&star)));
-        // A switch without ends: the same kernel's star, and CPUs that stay awake as they do beside
-        // any switch.
+        // A switch without endpoints leaves traffic in the kernel, but keeps idle CPUs awake as any
+        // switch does.
         let _awake = Switch::open(&[], Ipv4Addr::LOCALHOST, 7).expect("it needs nothing");
         print_line(&format!("kernel  {}; idle CPUs kept awake, as by the switch", plain(&star)));
     }
@@ -54,7 +58,7 @@ fn main() {
     divan::main();
 }
 
-/// Latency and throughput between n1 and n2.
+/// Measures latency and throughput between n1 and n2 without faults, and formats the results.
 fn plain(star: &Star) -> String {
     let times = one_way(star, DATAGRAMS, Duration::from_micros(200));
     let at = |percent: usize| times[times.len() * percent / 100] as f64 / 1000.0;
@@ -67,7 +71,8 @@ fn plain(star: &Star) -> String {
     )
 }
 
-/// Times one way in nanoseconds, sorted: a thread that sends and one that waits in recv.
+/// Sends `n` datagrams from n1 to a thread blocked in `recv` on n2, and returns the sorted
+/// latencies.
 fn one_way(star: &Star, n: u32, spacing: Duration) -> Vec<u64> {
     let receiver =
         star.at("n2", || UdpSocket::bind((star.address("n2"), 4001)).expect("the port is free"));
@@ -97,7 +102,7 @@ fn one_way(star: &Star, n: u32, spacing: Duration) -> Vec<u64> {
     times
 }
 
-/// Gbit/s of payload that one stream carries.
+/// Returns the payload throughput of one TCP stream, in Gbit/s.
 fn stream(star: &Star) -> f64 {
     let listener =
         star.at("n2", || TcpListener::bind((star.address("n2"), 4002)).expect("the port is free"));
@@ -155,7 +160,7 @@ fn exactness(star: &Star, switch: &Switch) {
     switch.apply(&BTreeMap::new()).expect("the switch lives");
 }
 
-/// From the command to the last datagram that passes a cut, and to the first after a heal.
+/// Times a cut until the last datagram that passes, and a heal until the first that arrives.
 fn changes(star: &Star, switch: &Switch) {
     let receiver =
         star.at("n2", || UdpSocket::bind((star.address("n2"), 4003)).expect("the port is free"));
@@ -170,7 +175,7 @@ fn changes(star: &Star, switch: &Switch) {
     std::thread::scope(|scope| {
         scope.spawn(|| {
             while !stop.load(Ordering::Relaxed) {
-                // A full buffer is as good as a lost datagram.
+                // A send that fails on a full buffer counts as a lost datagram.
                 let _ = sender.send(&now_us().to_be_bytes());
                 std::thread::sleep(Duration::from_micros(20));
             }

@@ -1,21 +1,20 @@
-//! Idle CPUs stay awake while a switch forwards or a disk is served.
+//! Keeps idle CPUs out of sleep states while a user-space switch or disk is running.
 //!
-//! Both answer in user space, so that a packet or a request wakes one of our threads, and that one
-//! wakes the node. On an idle machine the waking of a CPU that sleeps is most of what this costs: a
-//! virtual one takes 10 to 20 us, as its host must be asked. Linux keeps all CPUs awake for as long
-//! as somebody holds [`DEVICE`] open with a bound of 0 us
-//! (linux/Documentation/power/pm_qos_interface.rst). CPUs that have work lose nothing by it; idle
-//! ones use power until the run ends.
+//! Each packet or disk request wakes one of Squall's threads, which then wakes the node. On an idle
+//! machine most of that cost is waking a sleeping CPU: 10 to 20 us for a virtual CPU, which
+//! involves the host. Linux keeps all CPUs awake while a process holds [`PM_QOS_DEVICE`] open with
+//! a latency limit of 0 us (linux/Documentation/power/pm_qos_interface.rst). Busy CPUs are
+//! unaffected; idle ones use more power until the run ends.
 
 use std::os::fd::OwnedFd;
 
 use rustix::fs::{Mode, OFlags};
 
-/// Where Linux is told how late a CPU may wake up. For root alone on most machines.
+/// The device that sets the maximum CPU wake-up latency. Usually only root can open it.
 const DEVICE: &str = "/dev/cpu_dma_latency";
 
-/// Keeps CPUs awake until the returned descriptor is closed, by the kernel if need be. `None` where
-/// that is refused: all works as well, a little slower.
+/// Keeps CPUs awake until the returned descriptor is closed or the process exits. Returns `None` if
+/// that is not permitted, which only makes the run slightly slower.
 pub(crate) fn keep_awake() -> Option<OwnedFd> {
     let held = rustix::fs::open(DEVICE, OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty()).and_then(
         |device| {

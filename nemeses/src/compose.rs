@@ -3,20 +3,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What is asked of one mechanism. By default nothing: that is healthy.
+/// The desired state of one fault mechanism, which several faults can contribute to. The default
+/// value is healthy.
 pub trait Compose: Default {
-    /// Asks for `other` as well. Whatever the order, nothing that was asked for becomes milder.
+    /// Merges `other` into `self`. In any order, merging never weakens a fault.
     fn and(&mut self, other: &Self);
 }
 
-/// Whoever is named by one of them.
+/// Sets compose by union.
 impl<T: Ord + Clone> Compose for BTreeSet<T> {
     fn and(&mut self, other: &Self) {
         self.extend(other.iter().cloned());
     }
 }
 
-/// Whoever is named by one of them, with what both ask for.
+/// Maps compose by union; the values of a shared key are composed.
 impl<K: Ord + Clone, V: Compose> Compose for BTreeMap<K, V> {
     fn and(&mut self, other: &Self) {
         for (name, value) in other {

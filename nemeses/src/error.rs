@@ -1,4 +1,4 @@
-//! What can go wrong while a fault is injected or healed, in one type.
+//! Defines the error type for injecting and healing faults.
 //!
 //! A fault that has no eligible target is not an error: see [`crate::Skipped`].
 
@@ -7,54 +7,54 @@ use std::io;
 /// Shorthand for results of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Why a fault, a probe or a piece of network could not be had. The text says what failed; the
-/// program adds what to do.
+/// A failure to inject or heal a fault, run a probe or set up the network. The message says what
+/// failed; the command-line tool adds the remedy.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// A system call failed.
     #[error("cannot {what}: {source}")]
     System {
-        /// What was tried, as the end of a sentence that begins with "cannot".
+        /// The attempted action, worded to follow "cannot".
         what: String,
-        /// The operating system's reason.
+        /// The error from the operating system.
         source: io::Error,
     },
     /// The kernel answered a netlink request with an error.
     #[error("the kernel refused to {what}: {source}{}", text.as_deref().map(|text| format!(" ({text})")).unwrap_or_default())]
     Refused {
-        /// What was asked, as the end of a sentence.
+        /// The request, worded to follow "the kernel refused to".
         what: String,
-        /// The error number it answered.
+        /// The errno that the kernel returned.
         source: io::Error,
-        /// Its own words (extended acknowledgement), if it sent any.
+        /// The kernel's message (netlink extended ACK), if any.
         text: Option<String>,
     },
-    /// A program ended with an error.
+    /// An external program exited with an error.
     #[error("`{program}` failed with {status}: {stderr}")]
     Program {
         /// Path of the program.
         program: String,
-        /// How it ended.
+        /// The exit status.
         status: String,
-        /// The end of what it wrote to standard error.
+        /// The tail of the program's standard error.
         stderr: String,
     },
-    /// Something took longer than its limit.
+    /// An operation timed out.
     #[error("{what} took longer than {limit_ms} ms")]
     Late {
-        /// What was waited for.
+        /// Description of the operation.
         what: String,
-        /// The limit.
+        /// The timeout, in milliseconds.
         limit_ms: u64,
     },
-    /// Something is missing or not as it must be.
+    /// A prerequisite is missing or invalid, as the message explains.
     #[error("{0}")]
     Unusable(String),
 }
 
 impl Error {
-    /// For `map_err`: a failed system call with what was tried.
+    /// Returns a closure for `map_err` that wraps an OS error with the attempted action.
     pub(crate) fn system<E: Into<io::Error>>(what: impl Into<String>) -> impl FnOnce(E) -> Error {
         move |source| Error::System { what: what.into(), source: source.into() }
     }

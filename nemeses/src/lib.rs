@@ -1,4 +1,4 @@
-//! Faults for distributed stores: inject, verify, heal, verify the heal.
+//! Fault injection for distributed stores. Probes verify every injection and every heal.
 //!
 //! ```
 //! use squall_nemeses::{State, World};
@@ -15,37 +15,36 @@
 //! ```
 //!
 //! ```text
-//!  plan                     run time                                             history
-//!  Fault::draw ─► Fault ─► resolve ─► State ─► World (union of all in force) ─► links, process ─► Receipt
-//!    fault/        target.rs            world.rs                                  probe ────────► Proof
+//! plan        Fault::generate ─► Fault
+//! run time    resolve ─► DesiredState ─► ActiveFaults (union) ─► link_control, process ─► probe
+//! history     Receipt (from the change), ProbeEvidence (from the probe)
 //! ```
 //!
-//! **The main decision: a desired state, and probes.** A fault is a state it asks for, under a
-//! number; the world is the union of all in force; healing takes a number away and applies what is
-//! left. And no back end is believed: datagrams over every pair of nodes, the end of a process, the
-//! state of every thread prove each injection and each heal.
+//! Faults are declarative. Each one registers a desired state under an ID, and the state applied is
+//! the union over all active faults. Healing removes one ID and applies what remains. No back end
+//! is trusted: every injection and heal is verified, by datagrams between each pair of nodes, by a
+//! process's exit, or by the state of each thread.
 //!
-//! **The one not taken:** faults that are objects with `inject` and `heal`, believed by their exit
-//! codes. There the second of two overlapping faults heals the first one's cuts, a lost heal stays
-//! for ever, and a fault that silently did nothing goes unnoticed, which is the classic failure of
-//! the field's tools (chaos-mesh/chaos-mesh #1389: no delay at all, the error only in a daemon's
-//! log).
+//! With imperative `inject` and `heal` methods checked by exit code, healing one of two overlapping
+//! faults would undo the other, a lost heal would last for ever, and a fault that silently did
+//! nothing would go unnoticed. The last is a common failure of such tools (chaos-mesh/chaos-mesh
+//! #1389: no delay at all, and the error only in a daemon's log).
 //!
-//! Absent here: operations, histories, workloads, a clock that stamps, and chance at run time.
+//! This crate knows nothing of operations, histories, workloads or event timestamps, and makes no
+//! random choices at run time.
 //!
-//! - [`fault`], one file per family, [`target`](crate::TargetChoice), [`world`]: what is wanted
-//! - [`partition`]: the shapes, pure; [`topology`]: racks, zones and regions
-//! - [`links`]: cuts by iptables, nftables or policy rules, [`Fabric`]: those of every leaf; bad
-//!   links by netem, or what stands in for it
-//! - [`process`]: kill, pause
-//! - [`balancer`]: one address for all nodes, by NAT
-//! - [`clock`]: the wall clock of a node
-//! - [`limits`]: processor time, memory, descriptors
-//! - [`probe`]: what passes between whom
-//! - [`receipt`]: what goes into the history
-//! - [`patience`]: time limits on a busy machine
-//! - [`netlink`], [`netns`]: the kernel's network tables and namespaces, also for whoever builds
-//!   the network
+//! - [`fault`] (one file per family), [`target`](crate::TargetChoice), [`world`]: the desired state
+//! - [`partition`]: partition shapes, as pure functions; [`topology`]: racks, zones and regions
+//! - [`link_control`]: partitions by iptables, nftables or policy routing, and degraded links by
+//!   netem or a substitute; [`Fabric`]: the same for every leaf
+//! - [`process`]: killing and pausing processes
+//! - [`balancer`]: a NAT load balancer in front of all nodes
+//! - [`clock`]: skewing a node's wall clock
+//! - [`limits`]: limits on CPU time, memory and file descriptors
+//! - [`probe`]: measuring connectivity between nodes
+//! - [`receipt`]: the records written to the history
+//! - [`deadline`]: deadlines that adapt to machine load
+//! - [`netlink`], [`netns`]: kernel network tables and namespaces, also used to build the network
 
 mod awake;
 pub mod balancer;

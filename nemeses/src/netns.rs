@@ -1,8 +1,8 @@
-//! Network namespaces: make, name, enter.
+//! Creates, names and enters network namespaces.
 //!
-//! A namespace belongs to a thread, not to a process, and a thread that entered one should not come
-//! back: so everything here that enters does it on a short-lived thread. Child processes started by
-//! such a thread are born in its namespace.
+//! Namespace membership is per thread, and a thread that has entered one should not switch back, so
+//! the functions here that need to enter one use a short-lived thread. Child processes inherit the
+//! namespace of the thread that starts them.
 
 use std::fs::File;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
@@ -14,11 +14,11 @@ use nix::sched::{CloneFlags, setns, unshare};
 
 use crate::{Error, Result};
 
-/// A fresh, empty network namespace. It lives as long as the descriptor, a name ([`bind`]), a
-/// process or a thread in it.
+/// Creates an empty network namespace. It exists as long as a descriptor, a name ([`bind`]) or a
+/// thread refers to it.
 ///
 /// # Errors
-/// If the kernel refuses (no CAP_SYS_ADMIN here), or /proc is not mounted.
+/// If the caller lacks `CAP_SYS_ADMIN`, or `/proc` is not mounted.
 pub fn new_namespace() -> Result<OwnedFd> {
     on_a_thread(|| {
         unshare(CloneFlags::CLONE_NEWNET).map_err(Error::system("create a network namespace"))?;
@@ -36,7 +36,7 @@ pub fn open(path: &Path) -> Result<OwnedFd> {
         .into())
 }
 
-/// The calling thread's own network namespace.
+/// Opens the calling thread's network namespace.
 ///
 /// # Errors
 /// If /proc is not mounted.
@@ -44,8 +44,8 @@ pub fn own_namespace() -> Result<OwnedFd> {
     open(Path::new("/proc/thread-self/ns/net"))
 }
 
-/// Gives a namespace a name, as `ip netns` does: creates the file `path` and binds the namespace
-/// over it.
+/// Names a namespace as `ip netns` does, by creating the file `path` and bind-mounting the
+/// namespace on it.
 ///
 /// # Errors
 /// If the file cannot be created or mounts are refused.
@@ -57,21 +57,21 @@ pub fn bind(namespace: impl AsFd, path: &Path) -> Result<()> {
         .map_err(Error::system(fail()))
 }
 
-/// Moves the calling thread into a namespace, for good.
+/// Moves the calling thread into a network namespace permanently.
 ///
 /// # Errors
-/// If it is not a network namespace, or one that belongs to others.
+/// If the descriptor is not a network namespace, or the caller may not enter it.
 pub fn enter(namespace: impl AsFd) -> Result<()> {
     setns(namespace, CloneFlags::CLONE_NEWNET).map_err(Error::system("enter a network namespace"))
 }
 
-/// Runs `work` on a short-lived thread inside a namespace and returns what it returned.
+/// Runs `work` on a short-lived thread inside `namespace` and returns its result.
 ///
 /// # Errors
-/// If the thread cannot be started or the namespace not be entered.
+/// If the thread cannot be started or the namespace cannot be entered.
 ///
 /// # Panics
-/// If `work` panics: the panic goes on in the caller.
+/// A panic in `work` is propagated to the caller.
 pub fn in_namespace<R: Send>(namespace: impl AsFd, work: impl FnOnce() -> R + Send) -> Result<R> {
     let namespace = namespace.as_fd();
     on_a_thread(move || {

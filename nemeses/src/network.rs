@@ -1,13 +1,13 @@
-//! The network as faults see it: one interface, two networks behind it, and a suite of tests that
-//! both must pass (`nemeses/tests/network_conformance.rs`).
+//! Defines the interface through which faults change the network. Both implementations must pass
+//! the tests in `nemeses/tests/network_conformance.rs`.
 //!
-//! | network | what it is | links can be |
+//! | network | implementation | supported faults |
 //! |---|---|---|
-//! | `kernel` | veth pairs and a router, cuts by netfilter or policy rules ([`crate::links`]) | cut; bad by netem, or what stands in for it ([`Shaping`]) |
-//! | `switch` | TUN devices and our own thread ([`crate::switch`]) | anything of [`Quality`] |
+//! | `kernel` | veth pairs and a router, with netfilter or policy rules ([`crate::link_control`]) | cuts; others through netem or its emulation ([`Shaping`]) |
+//! | `switch` | TUN devices and a forwarding thread ([`crate::switch`]) | all of [`LinkQuality`] |
 //!
-//! A back end that does less than it is asked for would make a run prove nothing: so each says
-//! beforehand what it refuses, and why.
+//! A fault that is silently applied only in part would make a run meaningless, so each network
+//! reports in advance what it does not support, and why.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -36,7 +36,7 @@ pub enum NetworkKind {
 }
 
 impl NetworkKind {
-    /// The name that flags, plans and receipts use.
+    /// Returns the name used in flags, plans and receipts.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -63,34 +63,34 @@ impl FromStr for NetworkKind {
     }
 }
 
-/// A network whose links can be made bad.
+/// A network whose links can be cut and degraded.
 pub trait Network: fmt::Debug + Send + Sync {
-    /// Which one it is.
+    /// Returns which implementation this is.
     fn kind(&self) -> NetworkKind;
 
-    /// What makes its changes.
+    /// Returns the back end that applies changes.
     fn back_end(&self) -> BackEnd;
 
-    /// What makes its links bad in other ways than by cuts, if that is not the back end itself.
+    /// Returns the mechanism for faults other than cuts, unless the back end handles them itself.
     fn shaping(&self) -> Option<Shaping>;
 
-    /// Why this network cannot give a link such a quality; `None` if it can.
+    /// Returns why this network cannot apply `quality` to the link, or `None` if it can.
     fn refuses(&self, pair: &Pair, quality: &Quality) -> Option<String>;
 
-    /// Makes these the qualities of all links, in one step; links that are not named are healthy.
+    /// Replaces the qualities of all links in one step; unlisted links become healthy.
     ///
     /// # Errors
-    /// If it cannot do one of them, or fails; then the links are as they were.
+    /// If a quality is unsupported or the change fails; the links are then unchanged.
     fn apply(&self, links: &BTreeMap<Pair, Quality>) -> Result<Applied>;
 
-    /// Packets that cuts dropped, by link: in all since the network began, or since the cuts that
-    /// stand were applied ([`Network::forgets`]). `None` if it does not count.
+    /// Returns the number of packets that cuts dropped on each link, or `None` if they are not
+    /// counted. Counting starts with the network, or with the last change if [`Network::forgets`].
     ///
     /// # Errors
-    /// If it does not answer.
+    /// If the back end does not respond.
     fn dropped(&self) -> Result<Option<BTreeMap<Pair, u64>>>;
 
-    /// Whether each change of the cuts sets the count back to 0.
+    /// Returns whether each change of the cuts resets the drop counters.
     fn forgets(&self) -> bool;
 }
 
@@ -138,7 +138,7 @@ impl Network for Switch {
     }
 }
 
-/// The kernel's star: the router's links, by the names of their ends.
+/// A star network around one kernel router, with links addressed by endpoint name.
 #[derive(Debug)]
 pub struct KernelNetwork {
     links: Links,
@@ -146,17 +146,17 @@ pub struct KernelNetwork {
 }
 
 impl KernelNetwork {
-    /// Takes a router's links, and the addresses of its ends by name. Links can be cut.
+    /// Creates a network that supports only cuts. `addresses` maps endpoint names to addresses.
     #[must_use]
     pub fn new(links: Links, addresses: BTreeMap<String, Ipv4Addr>) -> KernelNetwork {
         KernelNetwork { links, addresses }
     }
 
-    /// Takes a router's links and its ends, and gets ready to make links bad in other ways, too: by
-    /// `choice`, or the best that works.
+    /// Creates a network that can also degrade links, using `choice` or else the best mechanism
+    /// that works.
     ///
     /// # Errors
-    /// If what was chosen does not work here.
+    /// If the chosen mechanism does not work on this host.
     pub fn shaped(
         mut links: Links,
         ends: &[Target],
@@ -173,13 +173,13 @@ impl KernelNetwork {
         Ok(KernelNetwork { links, addresses })
     }
 
-    /// What can be done to links beside cuts.
+    /// Returns the supported link faults other than cuts, or `None` without shaping.
     #[must_use]
     pub fn abilities(&self) -> Option<&Abilities> {
         self.links.abilities()
     }
 
-    /// The better back ends that do not work here, with their reasons.
+    /// Returns the preferred back ends that do not work on this host, each with the reason.
     #[must_use]
     pub fn refused(&self) -> &[(BackEnd, String)] {
         self.links.refused()

@@ -1,19 +1,19 @@
-//! Maps and sets in order from iterators, with little code.
+//! Collects iterators into B-tree maps and sets with little generated code.
 //!
-//! `collect` sorts what an iterator gives, and the compiler writes that sort anew for each iterator.
-//! This was a fifth of the crate's code, for maps of a few nodes and links.
+//! `collect` sorts its input, and the compiler instantiates that sort for each iterator type. For
+//! maps of a few nodes and links, that would amount to a fifth of this crate's code.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A map or a set that keeps its keys in order.
+/// Marker for `BTreeMap` and `BTreeSet`.
 pub(crate) trait Ordered: Default {}
 
 impl<K, V> Ordered for BTreeMap<K, V> {}
 impl<K> Ordered for BTreeSet<K> {}
 
-/// Gathers what an iterator gives.
+/// An iterator extension that collects into B-tree collections without sorting.
 pub(crate) trait Gather: Iterator + Sized {
-    /// As `collect`, by one insertion after another. Of two values with the same key the last stays.
+    /// Like `collect`, but inserts the items one by one. For duplicate keys, the last value wins.
     fn gather<C: Ordered + Extend<Self::Item>>(self) -> C {
         let mut all = C::default();
         all.extend(self);

@@ -1,27 +1,27 @@
-//! Partitions as sets of directed pairs: which node's packets no longer reach which other.
+//! Computes the directed links that each partition shape cuts.
 //!
-//! Pure: names in, pairs out. Only links between nodes are cut; clients reach everything.
+//! The functions are pure. Only links between nodes are cut; clients can still reach every node.
 
 use std::collections::BTreeSet;
 
 use crate::ordered::Gather;
 
-/// Directed pairs (from, to): packets of `from` do not reach `to`.
+/// A set of cut links (from, to): packets from `from` do not reach `to`.
 pub type Cuts = BTreeSet<(String, String)>;
 
-/// The first half (the smaller one) and the rest do not see each other.
+/// Returns the cuts that separate the first half of `order` (rounded down) from the rest.
 #[must_use]
 pub fn halves(order: &[String]) -> Cuts {
     let (few, many) = order.split_at(order.len() / 2);
     both_ways(few, many)
 }
 
-/// Every node sees a majority, and no two see the same one: the nodes stand in a ring in the given
-/// order and see their nearest neighbours, as few as make a majority.
+/// Returns the cuts with which every node reaches a majority, but no two reach the same one. The
+/// nodes form a ring in `order`, and each reaches just enough of its nearest neighbours.
 ///
-/// Exact wherever such a ring exists. With 3, 7, 11 … nodes it would need an odd number of
-/// neighbours for an odd number of nodes: three nodes become a line (its middle sees both), more
-/// see one node beyond the majority. Fewer than three nodes cannot: no cuts.
+/// With 3, 7, 11, … nodes no exact ring exists, as an odd number of nodes would each need an odd
+/// number of neighbours. Three nodes then form a line, and in larger clusters each node reaches one
+/// more than a majority. With fewer than three nodes, nothing is cut.
 #[must_use]
 pub fn majorities_ring(order: &[String]) -> Cuts {
     let n = order.len();
@@ -47,13 +47,13 @@ pub fn majorities_ring(order: &[String]) -> Cuts {
         .gather()
 }
 
-/// Two halves that do not see each other, and a bridge, the first in the order, that sees both.
+/// Returns the cuts between two halves that both still reach the first node of `order`, the bridge.
 #[must_use]
 pub fn bridge(order: &[String]) -> Cuts {
     order.split_first().map(|(_, rest)| halves(rest)).unwrap_or_default()
 }
 
-/// Nobody else hears the nodes in `muted`; they hear everybody.
+/// Returns the cuts that drop packets from the `muted` nodes to all others, but not the reverse.
 #[must_use]
 pub fn one_way(muted: &[String], nodes: &[String]) -> Cuts {
     let (silent, others): (Vec<String>, Vec<String>) =
@@ -61,16 +61,16 @@ pub fn one_way(muted: &[String], nodes: &[String]) -> Cuts {
     one_direction(&silent, &others)
 }
 
-/// One node sees nobody and is seen by nobody.
+/// Returns the cuts that isolate `node` from all other nodes, in both directions.
 #[must_use]
 pub fn isolate(node: &str, nodes: &[String]) -> Cuts {
     let others: Vec<String> = nodes.iter().filter(|other| *other != node).cloned().collect();
     both_ways(&[node.to_string()], &others)
 }
 
-/// A coordinator is cut, both ways, from a majority of a key's replicas: the first of them in the
-/// given order. It keeps the others and itself, so it can still answer a read or a write that needs
-/// too few.
+/// Returns the cuts, in both directions, between a coordinator and the first majority of
+/// `replicas`. It still reaches the rest, so it can serve a read or write whose quorum is too
+/// small.
 #[must_use]
 pub fn cut_coordinator(coordinator: &str, replicas: &[String]) -> Cuts {
     let n_majority = replicas.len() / 2 + 1;
@@ -106,7 +106,7 @@ mod tests {
         (1..=n).map(|number| format!("n{number}")).collect()
     }
 
-    /// One line per sender: `#` itself, `.` passes, `x` cut.
+    /// Renders one line per sender: `#` for itself, `.` for a working link, `x` for a cut.
     fn picture(order: &[String], cuts: &Cuts) -> String {
         let cell = |from: &String, to: &String| match cuts.contains(&(from.clone(), to.clone())) {
             _ if from == to => '#',
@@ -198,7 +198,7 @@ mod tests {
     #[test]
     fn a_coordinator_loses_a_majority_of_the_replicas() {
         let replicas = &nodes(5)[1..4];
-        // Not a replica: it loses two of three and keeps the last.
+        // A coordinator that is not a replica loses two of the three replicas.
         insta::assert_snapshot!(picture(&nodes(5), &cut_coordinator("n5", replicas)), @r"
         #....
         .#..x
@@ -206,7 +206,7 @@ mod tests {
         ...#.
         .xx.#
         ");
-        // A replica itself: it loses the two others.
+        // A coordinator that is a replica loses the other two.
         insta::assert_snapshot!(picture(&nodes(5), &cut_coordinator("n3", replicas)), @r"
         #....
         .#x..

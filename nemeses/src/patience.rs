@@ -1,9 +1,9 @@
-//! Time limits that accuse: a node that is not ready, a client that is silent, a fault that is still
-//! seen. On a busy machine all of them come late, and nobody is to blame.
+//! Implements load-adjusted deadlines, for timeouts that would otherwise cause false positives on a
+//! busy machine: a node that is not ready, a silent client, a fault that has not healed.
 //!
-//! So such a limit ends later by the time that the processes in question waited for a processor, as
-//! the kernel counts it for each thread. It ends all the same: at [`MOST`] times its length, and
-//! [`LONGEST`] later at the latest.
+//! A deadline is extended by the time that the relevant threads spent waiting for a CPU, according
+//! to the kernel's scheduler statistics. It grows to at most [`EXTENSION_FACTOR_MAX`] times its
+//! timeout, and by at most [`EXTENSION_MAX`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -11,43 +11,45 @@ use std::time::{Duration, Instant};
 
 use crate::process_table::with_descendants;
 
-/// How many times as long a limit may become.
+/// Maximum ratio of an extended deadline to its original timeout.
 pub const MOST: u32 = 5;
 
-/// By how much a limit may become longer: a person waits for what is wrong for good.
+/// Maximum extension of a deadline, so that a real failure is still reported promptly.
 pub const LONGEST: Duration = Duration::from_secs(20);
 
-/// Shortest time until a limit is looked at again that was made longer.
+/// Minimum interval between checks of an extended deadline.
 const LOOK: Duration = Duration::from_millis(5);
 
-/// A time limit of this process, and of nodes or programs that have to answer it.
+/// A deadline that is extended by the time that the watched processes wait for a CPU.
 #[derive(Debug, Clone)]
 pub struct Patience {
     began: Instant,
     bound: Duration,
-    /// First processes of what has to answer.
+    /// Root PIDs of the process trees that are watched in addition to this process.
     others: Vec<u32>,
-    /// How long each of their threads had waited for a processor before.
+    /// Each thread's run-queue wait time when the deadline started.
     before: Waits,
 }
 
-/// How long threads have waited for a processor, by their ids.
+/// Time spent waiting for a CPU, by thread ID.
 type Waits = BTreeMap<u32, Duration>;
 
 impl Patience {
-    /// A limit that begins now, for what this process does by itself.
+    /// Starts a deadline that accounts for the CPU waits of this process only.
     #[must_use]
     pub fn new(bound: Duration) -> Patience {
         Patience::with(bound, [])
     }
 
-    /// The same for what this process and all that descend from it do: in a sandbox, the whole run.
+    /// Starts a deadline that accounts for this process and its descendants; in a sandbox, that is
+    /// the whole run.
     #[must_use]
     pub fn of_all(bound: Duration) -> Patience {
         Patience::with(bound, [std::process::id()])
     }
 
-    /// The same for what these processes do, with all that they start.
+    /// Starts a deadline that accounts for this process, the `watched` processes and their
+    /// descendants.
     #[must_use]
     pub fn with(bound: Duration, others: impl IntoIterator<Item = u32>) -> Patience {
         let others: Vec<u32> = others.into_iter().collect();
@@ -55,7 +57,7 @@ impl Patience {
         Patience { began: Instant::now(), bound, others, before }
     }
 
-    /// How long it lasts at least from now on; zero once it is over.
+    /// Returns the minimum time remaining, or zero once the deadline has expired.
     #[must_use]
     pub fn left(&self) -> Duration {
         let elapsed = self.began.elapsed();
@@ -68,14 +70,14 @@ impl Patience {
         if left.is_zero() { left } else { left.max(LOOK) }
     }
 
-    /// Whether it is over.
+    /// Returns whether the deadline, including any extension, has expired.
     #[must_use]
     pub fn is_over(&self) -> bool {
         self.left().is_zero()
     }
 }
 
-/// What is left of a limit after so long, of which some was spent waiting.
+/// Returns the time remaining after `elapsed`, of which `waited` was spent waiting for a CPU.
 fn left_of(bound: Duration, elapsed: Duration, waited: Duration) -> Duration {
     (bound + waited).min(at_most(bound)).saturating_sub(elapsed)
 }
@@ -84,7 +86,8 @@ fn at_most(bound: Duration) -> Duration {
     (bound * MOST).min(bound + LONGEST)
 }
 
-/// What came on top since then. Each thread counts by itself: one that has ended takes nothing away.
+/// Returns the total increase in wait time. It is computed per thread, so that a thread's exit does
+/// not reduce it.
 fn grown(before: &Waits, now: &Waits) -> Duration {
     let earlier = |thread| before.get(thread).copied().unwrap_or_default();
     now.iter().map(|(thread, waited)| waited.saturating_sub(earlier(thread))).sum()
@@ -95,8 +98,8 @@ fn waits_of_all(others: &[u32]) -> Waits {
     started.into_iter().chain([std::process::id()]).flat_map(waits_of).collect()
 }
 
-/// How long the live threads of a process have waited for a processor. A kernel that does not count
-/// it says nothing, and the limit stays as it is.
+/// Reads how long each live thread of a process has waited for a CPU. Without scheduler statistics
+/// the result is empty, and the deadline is not extended.
 fn waits_of(pid: u32) -> impl Iterator<Item = (u32, Duration)> {
     let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     threads.filter_map(|thread| {
@@ -106,7 +109,8 @@ fn waits_of(pid: u32) -> impl Iterator<Item = (u32, Duration)> {
     })
 }
 
-/// `time on a processor, time waiting for one, turns` (Documentation/scheduler/sched-stats.rst).
+/// Parses the wait time from `schedstat`, whose fields are run time, wait time and timeslices
+/// (Documentation/scheduler/sched-stats.rst).
 fn waited_ns(counts: &str) -> Option<u64> {
     counts.split_whitespace().nth(1)?.parse().ok()
 }

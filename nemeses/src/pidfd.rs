@@ -1,5 +1,5 @@
-//! Processes by descriptor: no signal can reach a stranger that got a dead process's number (`man 2
-//! pidfd_open`).
+//! Refers to processes by pidfd (`man 2 pidfd_open`), so that a signal cannot reach an unrelated
+//! process that reused a PID.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 use crate::{Error, Result};
 
-/// A process that stays the same one while this value lives, dead or not.
+/// A handle that keeps referring to the same process, even after it exits.
 #[derive(Debug)]
 pub(crate) struct Pidfd {
     fd: OwnedFd,
@@ -17,20 +17,20 @@ pub(crate) struct Pidfd {
 }
 
 impl Pidfd {
-    /// Opens the process `pid`; `None` if there is none.
+    /// Opens the process `pid`, or returns `None` if it does not exist.
     pub(crate) fn open(pid: u32) -> Result<Option<Pidfd>> {
         let Some(raw) = i32::try_from(pid).ok().and_then(Pid::from_raw) else {
             return Ok(None);
         };
         match pidfd_open(raw, PidfdFlags::empty()) {
             Ok(fd) => Ok(Some(Pidfd { fd, pid })),
-            // EINVAL: the number belongs to a thread that leads no process any more.
+            // `EINVAL` means that the ID belongs to a thread that is not a thread-group leader.
             Err(rustix::io::Errno::SRCH | rustix::io::Errno::INVAL) => Ok(None),
             Err(error) => Err(Error::system(format!("open process {pid}"))(error)),
         }
     }
 
-    /// Sends a signal; `false` if the process is dead already.
+    /// Sends a signal; returns `false` if the process has already exited.
     pub(crate) fn signal(&self, signal: Signal) -> Result<bool> {
         match pidfd_send_signal(&self.fd, signal) {
             Ok(()) => Ok(true),
@@ -41,14 +41,14 @@ impl Pidfd {
         }
     }
 
-    /// Waits until the process is dead, reaped or not; `false` if it still lives after `limit`.
+    /// Waits for the process to exit, reaped or not; returns `false` on timeout.
     pub(crate) fn wait_until_dead(&self, limit: Duration) -> Result<bool> {
         wait_until_readable(&self.fd, Instant::now() + limit)
             .map_err(Error::system(format!("wait for process {}", self.pid)))
     }
 }
 
-/// Waits until a descriptor is readable; `false` if it is not by `deadline`.
+/// Waits until `fd` is readable; returns `false` if `deadline` passes first.
 pub(crate) fn wait_until_readable(fd: &impl AsFd, deadline: Instant) -> std::io::Result<bool> {
     loop {
         let left = deadline.saturating_duration_since(Instant::now());

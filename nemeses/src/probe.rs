@@ -1,15 +1,13 @@
-//! Proof that cuts bite and that everything else still passes: datagrams between sockets inside the
-//! nodes' own namespaces.
+//! Verifies a partition by sending datagrams between sockets in the nodes' namespaces: cut links
+//! must drop them, and all others must deliver them.
 //!
-//! UDP, because a ping needs the way back and so cannot show a cut in one direction. The sockets
-//! are ours, not the node's: the answer does not depend on whether the node runs, is paused or is
-//! dead.
+//! The probe uses UDP, because a ping needs the reverse link and cannot detect a one-way cut. It
+//! has its own sockets, so it works whether a node is running, paused or dead.
 //!
-//! A round sends a datagram over every directed pair, the cut ones first, and repeats those that
-//! have not arrived until every pair that must pass has. The pairs that must pass are the measure
-//! of how long a datagram takes on this machine at this moment; what should be cut gets a little
-//! longer than that. A round in which something leaked is followed by another one until the bound:
-//! a cut that comes into force late is proved late, one that never does is reported.
+//! A round sends a datagram over every directed link, the cut ones first, and resends until all
+//! uncut links have delivered. That measures the machine's current latency, and the cut links get a
+//! short grace period beyond it. If a cut link delivers, rounds repeat until the deadline, because
+//! a cut may take effect late.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -24,24 +22,24 @@ use crate::partition::Cuts;
 use crate::patience::Patience;
 use crate::{Error, Result, Target, netns};
 
-/// How much longer a cut pair must stay silent once all others have arrived. A datagram between two
-/// namespaces takes 5 us, and 36 us at the 99th percentile of a loaded machine.
+/// How long cut links must stay silent after all others have delivered. A datagram between
+/// namespaces takes 5 us, or 36 us at the 99th percentile under load.
 const GRACE: Duration = Duration::from_millis(1);
-/// First pause before a repetition; it doubles.
+/// Initial backoff before resending; it doubles on each retry.
 const REPEAT_MIN: Duration = Duration::from_millis(2);
 const REPEAT_MAX: Duration = Duration::from_millis(50);
-/// A node may send rubbish to our port; look at the clock at least this often.
+/// Maximum number of datagrams read between deadline checks, in case a node floods the probe port.
 const DATAGRAMS_PER_LOOK: usize = 256;
 
 const MAGIC: [u8; 8] = *b"squallpr";
 const DATAGRAM_BYTES: usize = 20;
 
-/// Sockets inside every node's namespace, kept open.
+/// Probes connectivity with a long-lived UDP socket in each node's namespace.
 #[derive(Debug)]
 pub struct Prober {
     ends: Vec<End>,
     nonce: u64,
-    /// How long a cut pair must stay silent once all others have arrived.
+    /// How long cut links must stay silent after all others have delivered.
     grace: Duration,
 }
 
@@ -52,39 +50,39 @@ struct End {
     socket: UdpSocket,
 }
 
-/// Which directed pairs of nodes pass datagrams.
+/// The directed links between nodes that delivered a datagram.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Matrix {
-    /// The nodes, in the order of the prober.
+    /// The node names, in the prober's order.
     pub nodes: Vec<String>,
     /// The pairs (from, to) over which a datagram arrived.
     pub passed: BTreeSet<(String, String)>,
 }
 
-/// What a probe showed.
+/// The result of verifying a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ProbeReport {
-    /// Whether every pair was as expected, in one and the same round.
+    /// Whether all links behaved as expected in a single round.
     pub ok: bool,
-    /// Pairs that should be cut and passed a datagram in the last round.
+    /// Links that should be cut but delivered a datagram in the last round.
     pub leaked: Vec<(String, String)>,
-    /// Pairs that should pass and did not.
+    /// Links that should work but delivered nothing.
     pub dead: Vec<(String, String)>,
-    /// Rounds it took.
+    /// Number of probe rounds.
     pub rounds: u32,
-    /// From the first datagram to the end of the last round.
+    /// Time from the first datagram to the end of the last round, in microseconds.
     pub took_us: u64,
 }
 
-/// Directed pairs by place in `ends`.
+/// Directed links, as pairs of indices into `endpoints`.
 type Places = BTreeSet<(usize, usize)>;
 
 impl Prober {
     /// Opens a socket in every node's namespace.
     ///
     /// # Errors
-    /// If a namespace cannot be entered, or a node's address is not in it.
+    /// If a namespace cannot be entered or lacks its node's address.
     pub fn open(targets: &[Target]) -> Result<Prober> {
         let ends = targets
             .iter()
@@ -93,14 +91,14 @@ impl Prober {
         Ok(Prober { ends, nonce: 0, grace: GRACE })
     }
 
-    /// From now on a cut pair must stay silent for so long more: where links are slow, what leaks
-    /// comes late.
+    /// Sets the grace period for cut links to the default plus `extra`, because a leak over a
+    /// delayed link arrives late.
     pub fn wait_longer(&mut self, by: Duration) {
         self.grace = GRACE + by;
     }
 
-    /// Sends one datagram over every directed pair and says which arrived within `wait`; returns at
-    /// once when all have.
+    /// Sends one datagram over every directed link and returns those that arrive within `wait`.
+    /// Returns early once all have arrived.
     ///
     /// # Errors
     /// If waiting on the sockets fails.
@@ -116,8 +114,8 @@ impl Prober {
         })
     }
 
-    /// Proves that exactly `expected` is cut and every other pair passes, or says within `bound`
-    /// what differs.
+    /// Probes until exactly the `expected` links are cut or `timeout` expires, and reports any
+    /// differences.
     ///
     /// # Errors
     /// If `expected` names an unknown node, or waiting on the sockets fails.
@@ -141,7 +139,7 @@ impl Prober {
         )
     }
 
-    /// One round: returns what arrived of its own datagrams.
+    /// Runs one probe round and returns the links that delivered one of its datagrams.
     fn round(&mut self, cut: &Places, must_pass: &Places, limit: &Patience) -> Result<Places> {
         self.nonce += 1;
         let mut arrived = Places::new();
@@ -155,12 +153,12 @@ impl Prober {
             }
             pause = (pause * 2).min(REPEAT_MAX);
         }
-        // Wanting what cannot come makes it wait to the end.
+        // Include a link that does not exist, so that the wait lasts for the whole grace period.
         self.receive(&mut arrived, &self.pairs_and_one_more(), Instant::now() + self.grace)?;
         Ok(arrived)
     }
 
-    /// A datagram that the kernel will not take counts as one that does not arrive.
+    /// Sends a probe datagram over each link; a failed send counts as a lost datagram.
     fn send(&self, pairs: &Places) {
         for &(from, to) in pairs {
             let mut datagram = [0; DATAGRAM_BYTES];
@@ -172,7 +170,7 @@ impl Prober {
         }
     }
 
-    /// Adds to `arrived` until it holds all of `wanted` or the deadline is past.
+    /// Records arrivals until all `awaited` links have delivered or `deadline` passes.
     fn receive(&self, arrived: &mut Places, wanted: &Places, deadline: Instant) -> Result<()> {
         loop {
             for to in 0..self.ends.len() {
@@ -211,7 +209,7 @@ impl Prober {
         }
     }
 
-    /// Which end sent a datagram of this round to `to`; `None` for anything else.
+    /// Returns the sender's index if `datagram` is a probe of this round addressed to `to`.
     fn sender_of(&self, datagram: &[u8], to: usize) -> Option<usize> {
         let datagram: &[u8; DATAGRAM_BYTES] = datagram.try_into().ok()?;
         let [magic @ .., f0, f1, t0, t1] = datagram;
@@ -265,7 +263,7 @@ impl End {
     }
 }
 
-/// One line per sender: `#` itself, `.` passed, `x` did not.
+/// Prints one line per sender: `#` for itself, `.` for delivered, `x` for not delivered.
 impl fmt::Display for Matrix {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         for from in &self.nodes {
@@ -295,7 +293,7 @@ mod tests {
 
     const BOUND: Duration = Duration::from_secs(10);
 
-    /// Ends that need no namespaces: all on the loopback address.
+    /// Returns a prober with `n` endpoints on loopback, which need no namespaces.
     fn prober(n: usize) -> Prober {
         let end = |number: usize| {
             let socket = UdpSocket::bind("127.0.0.1:0").unwrap();

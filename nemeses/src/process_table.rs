@@ -1,4 +1,4 @@
-//! The kernel's process table, as far as `/proc` shows it (`man 5 proc`).
+//! Reads the kernel's process table from `/proc` (`man 5 proc`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -6,20 +6,19 @@ use std::path::PathBuf;
 
 use crate::{Error, Result};
 
-/// Numbers, as we see them, of every live process in the pid namespace whose pid 1 is `init_pid`,
-/// that one left out.
+/// Returns the PIDs, in the caller's namespace, of all live processes in the PID namespace of
+/// `init_pid`, except init itself.
 ///
-/// A process belongs to it if it descends from the init (whoever loses a parent inside is adopted
-/// by the init, and namespaces made inside have their first process there), or if it entered the
-/// namespace from outside.
+/// These are init's descendants, which include adopted orphans and nested namespaces, and processes
+/// that joined the namespace from outside.
 ///
 /// # Errors
-/// If `/proc` cannot be read. An init that is gone has no processes.
+/// If `/proc` cannot be read. If init has exited, the list is empty.
 pub fn processes_of(init_pid: u32) -> Result<Vec<u32>> {
     Ok(family(init_pid)?.into_iter().map(|process| process.pid).collect())
 }
 
-/// These processes, and all that descend from them.
+/// Returns the `roots` and all their descendants.
 pub(crate) fn with_descendants(first: &[u32]) -> BTreeSet<u32> {
     let parents = read_parents().unwrap_or_default();
     let mut all: BTreeSet<u32> = first.iter().copied().collect();
@@ -38,12 +37,12 @@ pub(crate) fn with_descendants(first: &[u32]) -> BTreeSet<u32> {
 pub(crate) struct Process {
     pub(crate) pid: u32,
     pub(crate) parent: u32,
-    /// State letters of its live threads, at least one. A process lives on in its threads when the
-    /// first of them has ended and shows as a zombie.
+    /// State letters of the live threads; never empty. A process stays alive in its other threads
+    /// after its main thread has become a zombie.
     pub(crate) states: Vec<char>,
 }
 
-/// What [`processes_of`] numbers, by number.
+/// Returns the processes that [`namespace_pids`] lists, ordered by PID.
 pub(crate) fn family(init_pid: u32) -> Result<Vec<Process>> {
     let parents = read_parents()?;
     let namespace = namespace_of(init_pid);
@@ -71,21 +70,21 @@ pub(crate) fn family(init_pid: u32) -> Result<Vec<Process>> {
     Ok(live.filter(|process| !process.states.is_empty()).collect())
 }
 
-/// Whether a stop signal has been sent to a process that has not taken it yet.
+/// Returns whether SIGSTOP is pending for the process.
 pub(crate) fn has_stop_pending(pid: u32) -> bool {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     status.lines().any(is_pending_stop)
 }
 
-/// `ShdPnd: 0000000000040000`: signals sent to the process (or, `SigPnd`, to its first thread), bit
-/// n-1 for signal n.
+/// Returns whether a status line such as `ShdPnd: 0000000000040000` includes SIGSTOP. `ShdPnd`
+/// covers the process and `SigPnd` its main thread; bit n-1 stands for signal n.
 fn is_pending_stop(line: &str) -> bool {
     let mask = line.strip_prefix("ShdPnd:").or_else(|| line.strip_prefix("SigPnd:"));
     mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
         .is_some_and(|mask| mask & (1 << (libc::SIGSTOP - 1)) != 0)
 }
 
-/// Every process with its parent.
+/// Returns the parent PID of every process.
 fn read_parents() -> Result<BTreeMap<u32, u32>> {
     let fail = || "list the processes in /proc";
     let mut parents = BTreeMap::new();
@@ -94,7 +93,7 @@ fn read_parents() -> Result<BTreeMap<u32, u32>> {
         let Some(pid) = name.to_str().and_then(|name| name.parse().ok()) else {
             continue;
         };
-        // A process that ended in between has no line any more.
+        // Skip a process that has exited since the directory was listed.
         if let Some(stat) =
             fs::read_to_string(format!("/proc/{pid}/stat")).ok().as_deref().and_then(parse_stat)
         {
@@ -104,19 +103,21 @@ fn read_parents() -> Result<BTreeMap<u32, u32>> {
     Ok(parents)
 }
 
-/// The part of a line of `/proc/PID/stat` that matters here.
+/// The state and parent fields of `/proc/PID/stat`.
 struct Stat {
     state: char,
     parent: u32,
 }
 
-/// `123 (any) name)) S 1 …`: the name may hold anything, so the last parenthesis ends it.
+/// Parses a line such as `123 (any) name)) S 1 …`. The name may contain any character, so it ends
+/// at the last parenthesis.
 fn parse_stat(line: &str) -> Option<Stat> {
     let mut fields = line.rsplit_once(')')?.1.split_whitespace();
     Some(Stat { state: fields.next()?.chars().next()?, parent: fields.next()?.parse().ok()? })
 }
 
-/// `None` if it is gone or hidden from us; then descent alone decides.
+/// Returns the PID namespace of a process, or `None` if it has exited or is inaccessible; only
+/// ancestry then decides membership.
 fn namespace_of(pid: u32) -> Option<PathBuf> {
     fs::read_link(format!("/proc/{pid}/ns/pid")).ok()
 }

@@ -1,4 +1,4 @@
-//! Running somebody else's program with a time limit.
+//! Finds and runs external programs with a timeout.
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom, Write};
@@ -11,12 +11,12 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use crate::pidfd::Pidfd;
 use crate::{Error, Result};
 
-/// More than any listing of rules of a cluster that fits on one machine.
+/// Maximum output read; more than the rule listing of any cluster that fits on one machine.
 const OUTPUT_BYTES_MAX: u64 = 16 << 20;
 const ERROR_TEXT_BYTES_MAX: u64 = 4 << 10;
 
-/// Folders in which to look for programs: those of `PATH`, then the three that an ordinary user's
-/// `PATH` leaves out.
+/// Returns the directories to search for programs: those in `PATH`, then the three `sbin`
+/// directories that an ordinary user's `PATH` omits.
 #[must_use]
 pub fn program_folders() -> Vec<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -30,14 +30,13 @@ pub fn program_folders() -> Vec<PathBuf> {
     folders
 }
 
-/// The first file called `name` in `folders`.
+/// Returns the path of the first file called `name` in `dirs`.
 pub(crate) fn find(name: &str, folders: &[PathBuf]) -> Option<PathBuf> {
     folders.iter().map(|folder| folder.join(name)).find(|path| path.is_file())
 }
 
-/// Runs a program to its end and returns its standard output. Input and output are files in memory:
-/// no pipe can fill up, so nothing here waits but for the end of the program. It is born in the
-/// network namespace of the calling thread.
+/// Runs a program in the calling thread's network namespace and returns its standard output. Input
+/// and output use in-memory files, so that no pipe can fill up and block.
 pub(crate) fn run(
     program: &Path,
     arguments: &[&str],

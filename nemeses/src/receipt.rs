@@ -1,8 +1,8 @@
-//! What was done about a fault, and what proves it: plain data for the history.
+//! Defines the records of how a fault was injected and verified, for the history.
 //!
-//! Receipts carry lengths of time only; moments are stamped by whoever owns the run's clock.
-//! Together with the fault's number and kind, which stand beside it in the history, a receipt is
-//! enough to inject exactly this again.
+//! Receipts contain only durations; the owner of the run's clock adds timestamps. Together with the
+//! fault's number and kind, which the history stores next to it, a receipt suffices to replay the
+//! injection.
 
 use std::collections::BTreeMap;
 
@@ -19,31 +19,30 @@ use crate::links::Applied;
 use crate::probe::ProbeReport;
 use crate::process::{Killed, Paused};
 
-/// What a fault came to and what was done.
+/// The record of a fault's injection: its resolved targets and how it was applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Receipt {
-    /// What did it: the back end of the links, `sigkill`, `sigstop`, `vdso`, `cgroup-v1`,
-    /// `cgroup-v2`, `prlimit`, `fuse`, `conntrack`, `system` for what the system itself is asked
-    /// for, `simulator`; empty if the fault changed nothing, since others had brought the same
-    /// about.
+    /// The mechanism used: the link back end, `sigkill`, `sigstop`, `vdso`, `cgroup-v1`,
+    /// `cgroup-v2`, `prlimit`, `fuse`, `conntrack`, `simulator`, or `system` for a request to the
+    /// system under test. Empty if other faults had already caused the same state.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub back_end: String,
-    /// Who was hit, and what the fault asked of the world.
+    /// The fault's targets and the state that it imposed.
     pub resolved: Resolved,
-    /// The change of the links, if there was one: the back end and how long it took.
+    /// The back end and duration of the change to the links, if there was one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub links: Option<Applied>,
     /// The nodes whose clocks were set, and how long that took.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub clocks: BTreeMap<String, Set>,
-    /// Its beat, if it comes and goes while it is in force.
+    /// The on/off cycle of an intermittent fault.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub beat: Option<Pulse>,
-    /// How long it waited, when it was asked for, until it was known whom it hits, in milliseconds.
+    /// Time spent waiting for the targets to become known after the fault was due, in milliseconds.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub waited_ms: u64,
-    /// The event that it waited for, if it did.
+    /// The event that triggered the fault, if it had a trigger.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trigger: Option<Triggered>,
 }
@@ -52,96 +51,96 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-/// An event that let a fault loose.
+/// The record of the event that triggered a fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Triggered {
-    /// What was waited for.
+    /// Description of the awaited event.
     pub event: String,
-    /// Where it happened, if on a node.
+    /// The node on which the event occurred, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// The packet, if it was one.
+    /// The triggering packet, if the event was a packet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub packet: Option<HeldPacket>,
-    /// Whether that node, or the packet, was kept at the event until the fault was applied. Else it
-    /// went on, and the fault is as late as `latency_us` says.
+    /// Whether the node or packet was held at the event until the fault was applied. Otherwise the
+    /// fault lags the event by `latency_us`.
     pub held: bool,
-    /// From when the event was seen until the fault was applied, in microseconds.
+    /// Time from observing the event to applying the fault, in microseconds.
     pub latency_us: u64,
 }
 
-/// A packet that let a fault loose.
+/// The packet that triggered a fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HeldPacket {
-    /// Who sent it.
+    /// Name of the sending endpoint.
     pub from: String,
-    /// To whom.
+    /// Name of the receiving endpoint.
     pub to: String,
-    /// Bytes of its payload.
+    /// Payload size in bytes.
     pub bytes: u64,
 }
 
-/// What a fault's probes saw; `ok` only if all of them saw what they should, and at least one
-/// looked.
+/// The observations of the probes that verify an injection or a heal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Proof {
-    /// Whether everything is as it should be.
+    /// Whether at least one probe ran and all saw the expected effect.
     pub ok: bool,
-    /// The node on which it was seen, if on one.
+    /// The probed node, if the evidence concerns a single node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// Datagrams over every pair of nodes.
+    /// The result of probing connectivity between all pairs of nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub links: Option<ProbeReport>,
-    /// What links did to datagrams and connections.
+    /// The measured effect of link faults on datagrams and connections.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub effect: Option<EffectReport>,
-    /// The end of a node.
+    /// The result of killing a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub killed: Option<Killed>,
-    /// The states of a node's processes.
+    /// The states of a node's processes after a pause or resume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub processes: Option<Paused>,
-    /// What a node's wall clock shows.
+    /// The reading of a node's wall clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock: Option<Seen>,
-    /// What a burner in the node's group got.
+    /// The result of running a CPU burner in the node's cgroup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu: Option<Burnt>,
-    /// What a hog in the node's group brought about.
+    /// The result of running a memory hog in the node's cgroup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<Exhausted>,
-    /// The limits of the node's processes.
+    /// The file descriptor limits of the node's processes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub descriptors: Option<DescriptorLimits>,
-    /// What became of a probe file on the node's disk.
+    /// The result of operations on a probe file on the node's disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<DiskReport>,
-    /// What became of connections through the balancer.
+    /// The result of probe connections through the load balancer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub balancer: Option<BalancerReport>,
-    /// What the system said to a request, and what it then showed.
+    /// The system's response to a request, and the state that it then reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub answered: Option<Answered>,
 }
 
-/// What the system under test did about a request of ours: a transfer, a change of members.
+/// The result of a request to the system under test, such as a leadership transfer or membership
+/// change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Answered {
-    /// Whether a node that leads shows it.
+    /// Whether a leader reports the requested change.
     pub ok: bool,
-    /// What was seen, in a line.
+    /// One-line summary of the observation.
     pub said: String,
-    /// From the request to then, in microseconds.
+    /// Time from the request to the observation, in microseconds.
     pub duration_us: u64,
 }
 
 impl Proof {
-    /// As it was seen on this node.
+    /// Attributes the evidence to `node`.
     #[must_use]
     pub fn on(self, node: &str) -> Proof {
         Proof { node: Some(node.to_owned()), ..self }

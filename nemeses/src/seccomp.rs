@@ -1,4 +1,5 @@
-//! The seccomp filter that holds calls, and the listener at which they are received and answered.
+//! Builds the seccomp filter that intercepts system calls, and wraps the seccomp_unotify(2)
+//! listener that receives and answers them.
 
 use std::fs::File;
 use std::io;
@@ -6,43 +7,43 @@ use std::mem::offset_of;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::sync::Arc;
 
-/// The architecture by which the kernel names system calls here (`AUDIT_ARCH_*` in
-/// `linux/audit.h`): the number of the ELF machine, 64 bits, little-endian.
+/// The `AUDIT_ARCH_*` value of this target (`linux/audit.h`): the ELF machine number plus the flags
+/// for 64 bits and little-endian.
 #[cfg(target_arch = "x86_64")]
 const ARCHITECTURE: u32 = 62 | 0xC000_0000;
 #[cfg(target_arch = "aarch64")]
 const ARCHITECTURE: u32 = 183 | 0xC000_0000;
 
-/// A system call that is held if all conditions are true.
+/// A filter rule: the system call `number` is intercepted if all conditions hold.
 pub(crate) struct Rule {
     pub(crate) number: libc::c_long,
     pub(crate) conditions: Vec<Condition>,
 }
 
-/// A condition on the lower half of an argument.
+/// A condition on the lower 32 bits of a system call argument.
 #[derive(Clone, Copy)]
 pub(crate) enum Condition {
-    /// The bits of `mask` have this value.
+    /// The argument's bits under `mask` equal `value`.
     Bits { argument: usize, mask: libc::c_int, value: libc::c_int },
-    /// It is a pointer that is not null.
+    /// The argument is a non-null pointer.
     Given { argument: usize },
 }
 
-/// A call that waits for its answer.
+/// An intercepted system call that is blocked until the listener responds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Call {
     pub(crate) id: u64,
-    /// The calling thread, in the pid namespace of whoever holds this value.
+    /// ID of the calling thread, in the PID namespace of the process that holds this value.
     pub(crate) thread: u32,
     pub(crate) number: libc::c_long,
     pub(crate) arguments: [u64; 6],
 }
 
 impl Call {
-    /// The size of a forwarded call.
+    /// Length of the encoding that `to_bytes` produces.
     pub(crate) const BYTES: usize = 9 * 8;
 
-    /// The call as it is forwarded.
+    /// Encodes the call for forwarding to the node's init process.
     pub(crate) fn to_bytes(self) -> Vec<u8> {
         let head = [self.id, self.thread.into(), self.number.cast_unsigned()];
         head.into_iter().chain(self.arguments).flat_map(u64::to_ne_bytes).collect()
@@ -58,18 +59,18 @@ impl Call {
         }
     }
 
-    /// An argument that the kernel takes as an `int`.
+    /// Returns the argument at `index` as a C `int`.
     pub(crate) fn int(&self, argument: usize) -> libc::c_int {
         (self.arguments[argument] as u32).cast_signed()
     }
 
-    /// The memory of the calling process.
+    /// Opens `/proc/TID/mem` of the calling process.
     pub(crate) fn memory(&self) -> io::Result<File> {
         File::open(format!("/proc/{}/mem", self.thread))
     }
 }
 
-/// Where held calls are received and answered.
+/// A seccomp_unotify(2) descriptor, which receives and answers intercepted system calls.
 #[derive(Clone, Debug)]
 pub(crate) struct Listener(Arc<OwnedFd>);
 
@@ -87,28 +88,28 @@ impl AsFd for Listener {
 
 #[allow(unsafe_code, reason = "no safe wrapper exists for the requests of seccomp_unotify(2)")]
 impl Listener {
-    /// Has the kernel hold the matching calls of this thread, and of all that it starts from now on.
-    /// Unless calls are to be `interruptible`, only a fatal signal ends one that was received.
+    /// Installs a filter that intercepts the matching system calls of this thread and its future
+    /// descendants. Unless `interruptible`, only a fatal signal aborts a received call.
     pub(crate) fn install(rules: &[Rule], interruptible: bool) -> io::Result<Listener> {
         let mut filter = compile(rules);
         let plain = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER;
-        // Signals which a program gets often, as Go's do, would begin the call again each time.
-        // Kernels before 5.19 have no other way.
+        // Without this flag, frequent signals (as in Go programs) would restart the call each time.
+        // Kernels before 5.19 lack the flag, hence the fallback.
         let patient = plain | libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV;
         let installed = install(&mut filter, if interruptible { plain } else { patient });
         installed.or_else(|_| install(&mut filter, plain)).map(Listener::from)
     }
 
-    /// Another descriptor of it.
+    /// Duplicates the listener's file descriptor.
     pub(crate) fn try_clone_fd(&self) -> io::Result<OwnedFd> {
         self.0.try_clone()
     }
 
-    /// Waits for the next call.
+    /// Blocks until the next system call is intercepted.
     pub(crate) fn receive(&self) -> io::Result<Call> {
-        // SAFETY: the type is made of numbers, and the kernel wants it to be zero.
+        // SAFETY: the struct contains only integers, and the kernel requires it to be zeroed.
         let mut call: libc::seccomp_notif = unsafe { std::mem::zeroed() };
-        // SAFETY: the kernel writes one call into the space for one.
+        // SAFETY: the kernel writes one `seccomp_notif` into `call`.
         let received = unsafe {
             libc::ioctl(self.0.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_RECV, &raw mut call)
         };
@@ -119,21 +120,21 @@ impl Listener {
         Ok(Call { id: call.id, thread: call.pid, number: nr.into(), arguments: args })
     }
 
-    /// Lets a call return a value, or fail with an error number.
+    /// Completes `call` with a return value (`Ok`) or an errno (`Err`).
     pub(crate) fn answer(&self, call: &Call, result: Result<i32, i32>) {
         let (val, error) = (result.unwrap_or(0).into(), -result.err().unwrap_or(0));
         self.send(&libc::seccomp_notif_resp { id: call.id, val, error, flags: 0 });
     }
 
-    /// Lets the kernel do what a call asks for.
+    /// Lets the kernel execute `call` normally.
     pub(crate) fn pass_to_kernel(&self, call: &Call) {
         let flags = libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32;
         self.send(&libc::seccomp_notif_resp { id: call.id, val: 0, error: 0, flags });
     }
 
     fn send(&self, response: &libc::seccomp_notif_resp) {
-        // SAFETY: the kernel reads the response, which outlives the call. If the caller is dead by now,
-        // the request fails, and nobody waits.
+        // SAFETY: the kernel only reads `response`, which outlives the ioctl. The ioctl fails if
+        // the calling process has died, in which case no response is needed.
         unsafe {
             libc::ioctl(
                 self.0.as_raw_fd(),
@@ -143,9 +144,9 @@ impl Listener {
         };
     }
 
-    /// Whether a call still waits: a signal may have ended it.
+    /// Returns whether `call` is still blocked; a signal may have interrupted it.
     pub(crate) fn is_waiting(&self, call: &Call) -> bool {
-        // SAFETY: the kernel reads the number, which outlives the call.
+        // SAFETY: the kernel only reads `call.id`, which outlives the ioctl.
         unsafe {
             libc::ioctl(self.0.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_ID_VALID, &raw const call.id)
                 == 0
@@ -153,7 +154,7 @@ impl Listener {
     }
 }
 
-/// The BPF program for these rules. A rule that does not match jumps to the next one.
+/// Compiles `rules` to a BPF program. A rule that does not match jumps to the next rule.
 fn compile(rules: &[Rule]) -> Vec<libc::sock_filter> {
     let load = |at: usize| instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, at as u32);
     let compare = |to: u32, if_equal: u8, if_not: u8| {
@@ -166,7 +167,7 @@ fn compile(rules: &[Rule]) -> Vec<libc::sock_filter> {
         answer(libc::SECCOMP_RET_ALLOW),
     ];
     for Rule { number, conditions } in rules {
-        // What follows a comparison: three instructions for each further condition, and the answer.
+        // Jump distance: three instructions for each remaining condition, plus the return.
         let to_next_rule = |n_done: usize| (3 * (conditions.len() - n_done) + 1) as u8;
         filter.push(load(offset_of!(libc::seccomp_data, nr)));
         filter.push(compare(*number as u32, 0, to_next_rule(0)));
@@ -204,7 +205,7 @@ fn install(filter: &mut [libc::sock_filter], flags: libc::c_ulong) -> io::Result
         libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &raw const program)
     };
     match i32::try_from(listener) {
-        // SAFETY: with NEW_LISTENER the call returns a new descriptor, which nobody else has.
+        // SAFETY: with NEW_LISTENER the call returns a new descriptor that has no other owner.
         Ok(listener) if listener >= 0 => Ok(unsafe { OwnedFd::from_raw_fd(listener) }),
         _ => Err(io::Error::last_os_error()),
     }

@@ -14,29 +14,30 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::word::{Tagged, also_words, word_or_table};
 
-/// One node, as far as faults care.
+/// The properties of a node that are needed to inject faults into it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Target {
     /// Name of the node, for example `n3`.
     pub id: String,
-    /// Its address; the source of all its traffic.
+    /// The node's IP address, which is the source address of all its traffic.
     pub address: Ipv4Addr,
-    /// A file that refers to its network namespace, for example `/run/netns/n3`.
+    /// Path of the node's network namespace, for example `/run/netns/n3`.
     pub namespace: PathBuf,
-    /// Its link at the router's side, for example `v-n3`.
+    /// The router-side interface of the node's link, for example `v-n3`.
     pub interface: String,
-    /// Pid 1 of its own pid namespace, by the number that we see; `None` while it is down.
+    /// PID of the node's init process in the harness's PID namespace; `None` while the node is
+    /// down.
     pub init_pid: Option<u32>,
-    /// Its data folder.
+    /// The node's data directory.
     pub data: PathBuf,
 }
 
-/// The namespace that forwards all traffic between nodes.
+/// The network namespace that forwards all traffic between nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Router {
-    /// A file that refers to it.
+    /// Path of the router's network namespace.
     pub namespace: PathBuf,
 }
 
@@ -123,7 +124,8 @@ impl Tagged for TargetChoice {
     }
 }
 
-/// What the harness found out, for the choices that need it. See [`crate::Fault::asks`].
+/// The node roles that the harness observed, from which target choices are resolved. See
+/// [`crate::Fault::asks`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Roles {
@@ -133,17 +135,17 @@ pub struct Roles {
     /// A candidate: a node between its election timeout and the end of the election.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub candidate: Option<String>,
-    /// Where the log of each node ends that says so: the term and the index of its last entry.
+    /// Term and index of the last log entry, for each node that reports them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub logs: BTreeMap<String, (u64, u64)>,
     /// The node on which the event that triggered the fault occurred.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
-    /// Who serves the key that was picked.
+    /// The coordinator and replicas of the selected key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<KeyRoles>,
-    /// Whom the fault struck in the run that is replayed: they are struck again, whoever plays what
-    /// role now.
+    /// In a replay, the fault's targets in the original run. They are targeted again regardless of
+    /// their current roles.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub struck: Option<Struck>,
 }
@@ -176,7 +178,7 @@ pub struct KeyRoles {
     pub replicas: Vec<String>,
 }
 
-/// Why a fault was not injected. Not an error: the run counts and shows it.
+/// The reason why a fault was not injected. A skip is counted and reported, but is not an error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Skipped(pub String);

@@ -1,9 +1,9 @@
-//! Choices of a plan that can be written as a word alone, where all that they have may be left out:
-//! `"majority"` is `{ majority = {} }`.
+//! Serde support for plan enums whose variants can be written as a bare string if all their fields
+//! are optional: `"majority"` means `{ majority = {} }`.
 //!
-//! Main decision: the enums stay externally tagged, so that a plan that says everything reads as
-//! ever, and a word is tried in both its meanings. Not taken: an untagged enum, whose errors name
-//! neither the word at fault nor the words there are.
+//! The enums stay externally tagged, and a string is tried first as a unit variant, then as a
+//! variant with an empty table. An untagged enum is unsuitable, because its errors name neither the
+//! invalid variant nor the valid ones.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,13 +16,13 @@ use serde::de::value::{MapAccessDeserializer, MapDeserializer};
 use serde::de::{self, Error, IgnoredAny, IntoDeserializer, MapAccess, Visitor};
 use serde_json::{Value, json};
 
-/// An externally tagged enum, read as one.
+/// An enum that exposes its derived, externally tagged deserialiser.
 pub(crate) trait Tagged: Sized {
-    /// Reads a word that stands for itself, or a table of one word and what it has.
+    /// Deserialises a unit variant's name, or a table that maps one variant name to its fields.
     fn tagged<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error>;
 }
 
-/// Reads an enum whose words may stand alone.
+/// Deserialises an enum from a bare variant name or a single-entry table.
 pub(crate) fn word_or_table<'de, T: Tagged, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<T, D::Error> {
@@ -43,7 +43,7 @@ impl<'de, T: Tagged> Visitor<'de> for WordOrTable<T> {
         T::tagged(alone).or_else(|error: E| {
             let nothing_said: BTreeMap<&str, &str> = BTreeMap::new();
             let table = MapDeserializer::<_, E>::new(once((word, nothing_said)));
-            // A word that is no word, or lacks what it must have, is told so as such.
+            // If the variant is unknown or has required fields, report the first error.
             T::tagged(MapAccessDeserializer::new(table)).map_err(|_| error)
         })
     }
@@ -52,13 +52,13 @@ impl<'de, T: Tagged> Visitor<'de> for WordOrTable<T> {
         let read = T::tagged(MapAccessDeserializer::new(&mut table))?;
         match table.next_key::<IgnoredAny>()? {
             None => Ok(read),
-            // As the reader of TOML says it.
+            // Match the wording of the TOML parser's error.
             Some(_) => Err(A::Error::custom("wanted exactly 1 element, more than 1 element")),
         }
     }
 }
 
-/// Says in a schema which words may stand alone: those whose table has nothing that must be said.
+/// Extends an enum's schema to accept the bare name of each variant without required fields.
 pub(crate) fn also_words(schema: &mut Schema) {
     let Some(Value::Array(ways)) = schema.get_mut("oneOf") else {
         return;

@@ -1,12 +1,13 @@
-//! The desired state of the world: what all faults in force together ask for.
+//! The desired state of the cluster: the combined effect of all active faults.
 //!
-//! A fault never undoes itself. It adds what it asks for under its number; healing it takes that
-//! number away; and what is then still asked for is applied as a whole. So faults compose, a lost
-//! heal cannot leak, and healing everything is applying the default state.
+//! A fault has no undo step. Injecting it registers its desired state under its ID, healing it
+//! removes that entry, and the combination of the remaining entries is then applied as a whole.
+//! Faults therefore compose, a missed heal cannot leave anything behind, and healing everything
+//! means applying the default state.
 //!
-//! A state has one field per mechanism. How two faults that ask something of the same mechanism
-//! compose is the business of [`Compose`], which its type implements; what is to be done when a map
-//! of nodes or links goes from one state to another is [`differing`].
+//! The state has one field per fault mechanism. Each field's type implements [`Compose`], which
+//! combines two faults on the same mechanism. [`changed_entries`] computes the difference between
+//! two per-node or per-link maps.
 
 mod change;
 
@@ -23,14 +24,14 @@ use crate::limits::Limits;
 use crate::link::{CLIENTS, Pair, Quality};
 use crate::partition::Cuts;
 
-/// What should be wrong with the cluster; by default nothing.
+/// The fault conditions that should be in effect in the cluster. The default has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct State {
     /// Directed pairs of nodes that should not reach each other.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub cuts: Cuts,
-    /// Links that should be bad in other ways; who is not named is healthy.
+    /// Links that should be degraded other than by a partition; unlisted links are healthy.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub links: BTreeMap<Pair, Quality>,
     /// Nodes whose processes should be stopped.
@@ -39,33 +40,33 @@ pub struct State {
     /// Nodes that should not run.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub down: BTreeSet<String>,
-    /// Nodes whose wall clocks should be wrong, and how.
+    /// Wall-clock skew of each affected node.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub clocks: BTreeMap<String, Skew>,
-    /// What nodes may use; who is not named, all there is.
+    /// Resource limits by node; unlisted nodes are unlimited.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub limits: BTreeMap<String, Limits>,
-    /// What is wrong with the disks of nodes; who is not named, nothing.
+    /// Disk faults by node; unlisted nodes have healthy disks.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub disks: BTreeMap<String, Trouble>,
-    /// What is wrong with the balancer in front of the nodes.
+    /// Faults of the load balancer in front of the nodes.
     #[serde(skip_serializing_if = "is_well")]
     pub balancer: BalancerTrouble,
     /// Nodes whose TLS certificates should have expired.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub expired: BTreeSet<String>,
-    /// Commands of the user's own that should have begun and not ended: the fault's name, and the
-    /// node, which is empty for the cluster as a whole.
+    /// User-defined fault commands that should be active, as (fault name, node). The node is empty
+    /// for a cluster-wide command.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub commands: BTreeSet<(String, String)>,
-    /// Nodes that should be no members of the cluster.
+    /// Nodes that should be removed from the cluster's membership.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub removed: BTreeSet<String>,
-    /// Spare nodes, which were no members at first, that should run and be members.
+    /// Spare nodes, not among the initial members, that should be running as members.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub joined: BTreeSet<String>,
-    /// The node that was to lead from the injection on. Nothing holds it there, and nothing is to
-    /// be healed.
+    /// The target of a leadership transfer. The transfer happens once, at injection, and needs no
+    /// healing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub led_by: Option<String>,
 }
@@ -88,13 +89,13 @@ impl Compose for State {
         self.commands.and(&other.commands);
         self.removed.and(&other.removed);
         self.joined.and(&other.joined);
-        // The last one asked has it.
+        // The later leadership transfer wins.
         self.led_by = other.led_by.clone().or(self.led_by.take());
     }
 }
 
 impl State {
-    /// What each link should be like, cuts and all.
+    /// Returns the desired quality of each unhealthy link, including partition cuts.
     #[must_use]
     pub fn network(&self) -> BTreeMap<Pair, Quality> {
         let mut links = self.links.clone();
@@ -104,7 +105,7 @@ impl State {
         links
     }
 
-    /// Whether clients and at least one of these nodes reach each other.
+    /// Returns whether at least one of `nodes` has uncut links to and from the clients.
     #[must_use]
     pub fn is_reached_by_clients(&self, nodes: &[String]) -> bool {
         let is_cut = |pair: Pair| self.links.get(&pair).is_some_and(|quality| quality.cut);
@@ -114,34 +115,34 @@ impl State {
     }
 }
 
-/// The faults in force, by number, each with the state it asks for.
+/// The active faults by ID, each with its desired state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct World {
     active: BTreeMap<u64, State>,
 }
 
 impl World {
-    /// Adds a fault, or replaces what it asks for.
+    /// Registers the desired state of fault `id`, replacing any previous one.
     pub fn inject(&mut self, id: u64, state: State) {
         self.active.insert(id, state);
     }
 
-    /// Takes a fault away; `None` if it is not in force.
+    /// Removes fault `id` and returns its desired state; `None` if it is not active.
     pub fn heal(&mut self, id: u64) -> Option<State> {
         self.active.remove(&id)
     }
 
-    /// Takes every fault away.
+    /// Removes all faults, so that the desired state is the default.
     pub fn heal_all(&mut self) {
         self.active.clear();
     }
 
-    /// Numbers of the faults in force.
+    /// Returns the IDs of the active faults, in ascending order.
     pub fn active(&self) -> impl Iterator<Item = u64> + '_ {
         self.active.keys().copied()
     }
 
-    /// What all of them together ask for.
+    /// Returns the composition of the desired states of all active faults.
     #[must_use]
     pub fn desired(&self) -> State {
         let mut desired = State::default();
@@ -194,7 +195,7 @@ mod tests {
         before.and(&after);
         let healed = after.change_from(&before);
         assert_eq!((&healed.kill, &healed.restart, &healed.pause), (&only, &only, &only));
-        // One that is down finds it when it is started for another reason.
+        // A node that is down picks up the certificate at its next start.
         (before, after) = (before, State::default());
         before.and(&down("n1"));
         after.and(&down("n1"));

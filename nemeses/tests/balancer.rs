@@ -1,5 +1,5 @@
-//! The balancer by NAT: connections go to all nodes, its flow table can be lost and its ports used
-//! up, and both are proved and healed.
+//! Tests of the NAT load balancer: connection spreading, conntrack flushes and port exhaustion.
+//! Each fault is injected, verified by a probe and healed.
 
 #![allow(
     clippy::unwrap_used,
@@ -28,7 +28,7 @@ fn balanced(test: &str, body: impl FnOnce(&Balancer, &BalancerProbe)) {
     balanced_star(test, |_, balancer, probe| body(balancer, probe));
 }
 
-/// A star of three nodes, the fourth arm of which stands for the clients.
+/// Runs `body` on a star of three nodes behind a load balancer. A fourth node acts as the clients.
 fn balanced_star(test: &str, body: impl FnOnce(&Star, &Balancer, &BalancerProbe)) {
     inside(test, || {
         let star = Star::new(4);
@@ -53,7 +53,7 @@ fn balanced_star(test: &str, body: impl FnOnce(&Star, &Balancer, &BalancerProbe)
 #[ignore = "needs iptables"]
 fn connections_that_are_over_give_their_ports_back() {
     balanced("connections_that_are_over_give_their_ports_back", |_, probe| {
-        // More than there are ports, of all three nodes together.
+        // Open more connections than the three nodes have ports in total.
         let n = 4 * usize::from(N_PORTS);
         for _ in 0..n {
             assert!(probe.prepare(BOUND).unwrap().is_some());
@@ -74,7 +74,7 @@ fn connections_go_to_every_node_in_turn() {
 fn clients_reach_the_nodes_that_serve_and_no_others() {
     let test = "clients_reach_the_nodes_that_serve_and_no_others";
     balanced_star(test, |star, balancer, _| {
-        // Each node answers on its port with its own name.
+        // Each node responds on its port with its own name.
         let listeners: Vec<_> = star.targets[..3]
             .iter()
             .map(|node| {
@@ -174,7 +174,7 @@ fn a_port_that_comes_back_is_used_up_again() {
             n_refills.set(n_refills.get() + 1);
             balancer.apply(none_left).map(drop)
         };
-        // All ports are there when the proof begins.
+        // All ports are still free when the probe starts.
         let seen = probe.prove((none_left, none_left), None, BOUND, refill).unwrap();
         assert!(seen.ok, "{seen:?}");
         assert!(n_refills.get() > 0, "it saw a connection let through");
@@ -199,7 +199,7 @@ fn a_probe_does_not_believe_in_what_was_not_done() {
 #[test]
 #[ignore = "needs iptables"]
 fn a_probe_does_not_believe_in_a_heal_that_was_not_done() {
-    // Where no connection was before: its port would come back.
+    // A separate test, with a fresh balancer: an earlier connection would release its port.
     balanced("a_probe_does_not_believe_in_a_heal_that_was_not_done", |balancer, probe| {
         const SHORT: Duration = Duration::from_millis(400);
         let none_left = BalancerTrouble { no_ports: true, ..WELL };
@@ -209,7 +209,7 @@ fn a_probe_does_not_believe_in_a_heal_that_was_not_done() {
     });
 }
 
-/// Cuts the clients from so many nodes.
+/// Cuts the links from the clients to the first `n` nodes.
 fn cut_off(star: &Star, n: usize) -> Links {
     let links = Links::open(&star.router, None, &program_folders()).unwrap();
     let cuts = star.targets[..n].iter().map(|node| (star.targets[3].address, node.address));
@@ -228,7 +228,7 @@ fn the_one_node_that_no_other_fault_cuts_off_is_enough_for_a_proof() {
             let flushed = BalancerTrouble { flushes: 1, ..WELL };
             let bound = probe.bound();
             let changes = [(WELL, flushed), (flushed, WELL), (WELL, none_left), (none_left, WELL)];
-            // Whichever node has the first turn.
+            // Repeat, so that the result does not depend on which node the round robin picks first.
             for (before, now) in std::iter::repeat_n(changes, 3).flatten() {
                 let standing = if before.no_ports { None } else { probe.prepare(bound).unwrap() };
                 assert!(standing.is_some() || before.no_ports);
@@ -307,7 +307,8 @@ fn a_fault_whose_used_up_ports_were_all_free_is_seen_to_have_ceased() {
             for probe in [Some(probe), None] {
                 balancer.apply(none_left).unwrap();
                 assert!(balancer.prove_still_exhausted(probe).unwrap().ok);
-                // IPCTNL_MSG_CT_DELETE of everything: somebody else flushes the table.
+                // IPCTNL_MSG_CT_DELETE without a filter simulates another program flushing the
+                // table.
                 let flush = Message::new((1 << 8) | 2, 0).fixed(&[2, 0, 0, 0]);
                 let flushed = netns::in_namespace(&star.router, || {
                     Netlink::open_netfilter()?.request("flush the flow table", flush)

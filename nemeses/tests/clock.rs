@@ -1,5 +1,6 @@
-//! The clock of real programs, moved and put right again: Rust, C, static C, Go, Python; directly,
-//! by scripts and by launchers.
+//! Tests that clock skew is applied to, and removed from, Rust, C, static C, Go and Python
+//! programs,
+//! whether they are started directly or through scripts and launchers.
 #![cfg(target_arch = "x86_64")]
 #![allow(
     clippy::unwrap_used,
@@ -27,7 +28,7 @@ use support::requirements::missing;
 const READER: &str = "SQUALL_CLOCK_READER";
 const HOUR_NS: i64 = 3_600_000_000_000;
 
-/// This test binary, made to be a program under test.
+/// Returns a command that runs this test binary as a clock reader.
 fn rust_reader() -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command
@@ -86,7 +87,8 @@ fn skews() -> Vec<Skew> {
     ]
 }
 
-/// Every kind of skew, and the truth before and after; MONOTONIC is the host's throughout.
+/// Checks the program's `clocks` before, under and after each kind of skew.
+/// `CLOCK_MONOTONIC` must match the host's throughout.
 fn check_program(command: Command, clocks: &[&str]) {
     let mut fixture = fixture();
     let mut reader = Reader::start(command, &fixture.page);
@@ -182,7 +184,7 @@ fn moves_the_clock_of_a_static_go_program() {
     }
 }
 
-/// The interpreter itself: `python3` in `PATH` may be a script that starts it.
+/// Returns a command for the Python binary itself, as `python3` in `PATH` may be a wrapper script.
 fn python() -> Command {
     let asked = Command::new("python3").args(["-c", "import sys; print(sys.executable)"]).output();
     let path = asked.expect("the tests need `python3` in PATH").stdout;
@@ -232,7 +234,7 @@ fn no_reader_sees_half_of_a_change() {
     while !writer.is_finished() || n < 1_000 {
         let (before, shown, after) = (true_ns(), reader.ask()["real"], true_ns());
         let possible = [0, 1000, -1000].map(|hours| hours * HOUR_NS);
-        // The drift of one part in a million adds less than a millisecond.
+        // A drift of 1 ppm adds less than a millisecond.
         assert!(
             possible
                 .iter()
@@ -261,15 +263,16 @@ fn a_forked_child_has_the_clock_of_its_parent_and_the_host_its_own() {
     assert!(unmoved < BOUND, "the host's clock is {unmoved:?} off a stamp of its own");
 }
 
-/// Runs something that ends up as the reader, following it, and gives back what that reader showed.
+/// Traces a script or launcher that eventually runs the clock reader. Checks that the reader sees
+/// the skewed time and is no longer traced.
 fn check_followed(mut command: Command, page: &Page) {
-    // The script's own programs read the line.
+    // The programs that the script starts inherit this variable and its standard input.
     command.env(READER, "1");
     let mut reader = Reader::start(command, page);
     reader.say();
     let root = reader.pid();
     let before = true_ns();
-    // Its end of input ends the reader.
+    // Closing standard input makes the reader exit.
     drop(reader.asks.take());
     reader.follow_until(|status| *status == WaitStatus::Exited(root, 0));
     let mut said = String::new();
@@ -299,8 +302,8 @@ fn follows_scripts_and_launchers_to_the_real_program() {
         format!("#!/bin/sh\nexec {line}\n"),
         format!("#!/bin/sh\ntrue; /bin/true\n{line}\n"),
         format!("#!/bin/sh\nenv -u NOTHING nice -n 0 sh -c 'sh -c \"exec {line}\"'\n"),
-        // A job in the background has no input of its own, and a signal comes while all are
-        // followed.
+        // A background job needs its standard input passed explicitly. SIGURG arrives during
+        // tracing.
         format!("#!/bin/sh\nexec 3<&0\nkill -URG $$\n({line} <&3) &\nwait\n"),
     ];
     for text in scripts {
@@ -324,7 +327,7 @@ fn who_is_followed_can_be_stopped_and_continued() {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
         stat.rsplit_once(')').unwrap().1.trim().chars().next().unwrap()
     };
-    // It runs: it waits for its line.
+    // Wait until the shell blocks in `read`.
     reader.follow_until(|_| state() == 'S');
     kill(pid, Signal::SIGSTOP).unwrap();
     reader.follow_until(|_| matches!(state(), 'T' | 't'));
@@ -353,10 +356,11 @@ fn a_page_that_cannot_be_had_starts_nothing() {
     assert!(error.contains("start ") && error.contains("nowhere"), "{error}");
 }
 
-/// Watches a program of its own pid namespace that reads its clock all the time.
+/// Runs `program` in a new PID namespace and counts its clock reads that bypass the vDSO.
 fn watch(page: &Path, program: &str, arguments: &[&str]) -> Past {
     let start = || {
-        // Of this thread's children alone, which is why it is a thread of its own.
+        // `CLONE_NEWPID` affects all later children of the calling thread, so use a separate
+        // thread.
         nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWPID).unwrap();
         let mut init = Command::new("/bin/sh");
         init.args(["-c", "\"$@\" & wait", "init", program]).args(arguments);
@@ -365,13 +369,13 @@ fn watch(page: &Path, program: &str, arguments: &[&str]) -> Past {
     let mut init = std::thread::scope(|scope| scope.spawn(start).join().unwrap());
     let deadline = Instant::now() + BOUND;
     let past = loop {
-        // Its program may not run yet.
+        // Retry, because the program may not have started yet.
         match count_past(init.id(), page, Duration::from_millis(100)) {
             Ok(past) if past.n_calls > 100 => break past,
             other => assert!(Instant::now() < deadline, "{other:?}"),
         }
     };
-    // It goes on as before: nobody traces it any more.
+    // The program must keep running, untraced, after the measurement.
     let pid = squall_nemeses::process::processes_of(init.id()).unwrap()[0];
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     init.kill().unwrap();

@@ -1,5 +1,5 @@
-//! The leaf–spine of namespaces: who reaches whom, by which spine, and what a lost rack or spine
-//! takes away.
+//! Tests of the leaf–spine fabric of network namespaces: reachability, routing over spines, and the
+//! links cut by the loss of a rack or a spine.
 
 #![allow(
     clippy::unwrap_used,
@@ -26,7 +26,7 @@ use squall_nemeses::{
 };
 use support::inside;
 
-/// Patience with a loaded machine.
+/// Timeout that is generous enough for a loaded host.
 const BOUND: Duration = Duration::from_secs(10);
 
 struct Laid {
@@ -74,7 +74,7 @@ impl Laid {
         fault.resolve(ground, &State::default(), &Roles::default()).unwrap().state
     }
 
-    /// Packets that each spine has taken in from leaves.
+    /// Returns the number of packets that each spine has received from the leaves.
     fn taken_in(&self) -> Vec<u64> {
         let count = |spine: &OwnedFd| -> u64 {
             let table = netns::in_namespace(spine, || {
@@ -121,7 +121,7 @@ fn every_packet_between_racks_goes_by_the_spine_that_the_topology_names() {
             })
             .unwrap();
             for _ in 0..N {
-                // Nobody listens: what comes back are ICMP errors, at most one a millisecond and
+                // The port is closed, so ICMP errors come back: at most one per millisecond and
                 // destination.
                 let _ = socket.send_to(b"x", (target.address, 9));
             }

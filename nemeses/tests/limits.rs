@@ -1,9 +1,8 @@
-//! Limits against the kernel: a program that opens a file again and again is refused, and later is
-//! not; Redis gets the processor time that it may have and no more, and is killed when it takes
-//! more memory than it may.
+//! Tests of resource limits against the real kernel: file descriptor limits, CPU quotas and memory
+//! limits, the last two with Redis as the victim.
 //!
-//! The groups are the host's own, if it lets us make any; and in any case those of version 2 in a
-//! User Mode Linux kernel, whose root we are.
+//! The tests use the host's cgroups if it permits creating them. One test also runs the suite as
+//! root on cgroup v2 in a User Mode Linux kernel.
 
 #![allow(
     clippy::unwrap_used,
@@ -28,22 +27,22 @@ use support::redis::{Client, Redis, prepare};
 use support::requirements::{missing, report_skip};
 use support::{inside, uml};
 
-/// Long enough for a loaded machine.
+/// Timeout that is generous enough for a loaded host.
 const BOUND: Duration = Duration::from_secs(10);
-/// Set where the groups must be of version 2.
+/// Environment variable that makes the tests require cgroup v2.
 const ONLY_V2: &str = "SQUALL_GROUPS_OF_VERSION_2";
-/// Makes this binary do a burner's or a hog's work instead of a test's.
+/// Environment variable that makes this binary act as a CPU burner or a memory hog.
 const WORK: &str = "SQUALL_LIMITS_WORK";
 
-/// Says of each try whether it could open a file. It tells it through a descriptor that is open
-/// already.
+/// Shell script that opens a file in a loop and reports each result on its already open stdout.
 const OPENS: &str =
     "sh -c 'while :; do if (: < /dev/null); then echo opened; else echo refused; fi; done' & wait";
 
 fn start(said: &Path) -> Child {
     let said = File::create(said).unwrap();
     let start = || {
-        // Of this thread's children alone, which is why it is a thread of its own.
+        // `CLONE_NEWPID` affects all later children of the calling thread, so use a separate
+        // thread.
         unshare(CloneFlags::CLONE_NEWPID).unwrap();
         let mut node = Command::new("/bin/sh");
         node.args(["-c", OPENS]).stdin(Stdio::null()).stdout(said).stderr(Stdio::null());
@@ -52,12 +51,12 @@ fn start(said: &Path) -> Child {
     std::thread::scope(|scope| scope.spawn(start).join().unwrap())
 }
 
-/// Waits until everything that is said from now on is `word`, and is said again.
+/// Waits for new lines in `log` and checks that several in a row equal `expected`.
 fn wait_for(said: &Path, word: &str) {
     let deadline = Instant::now() + BOUND;
     let length = || std::fs::metadata(said).unwrap().len();
     let from = length();
-    // What was being tried when the limit changed may still be told.
+    // Skip the first lines, which may report attempts from before the limit changed.
     let lately = || {
         let text = std::fs::read_to_string(said).unwrap();
         let news: Vec<String> =
@@ -98,15 +97,16 @@ fn a_node_without_descriptors_opens_nothing_until_they_are_given_back() {
     });
 }
 
-/// A group that goes with the test.
+/// The cgroups of one node, removed on drop.
 struct Grouped {
     groups: Groups,
     node: NodeGroup,
 }
 
 impl Grouped {
-    /// A node's group on this machine; or a line why there is none. That a host takes none of an
-    /// ordinary user is no failure: another kernel does.
+    /// Creates a node's cgroups, or reports a skip and returns `None` if the host refuses. That is
+    /// no
+    /// failure even in CI, because the User Mode Linux test covers cgroups.
     fn new(test: &str) -> Option<Grouped> {
         let groups = Groups::create(test).unwrap();
         if !groups.refused.is_empty() {
@@ -122,15 +122,16 @@ impl Grouped {
         Some(Grouped { groups, node })
     }
 
-    /// Takes a running process in.
+    /// Moves the running process `pid` into the node's cgroups.
     fn take_in(&self, pid: u32) {
         for door in self.node.doors() {
             fs::write(door, pid.to_string()).unwrap();
         }
     }
 
-    /// A process of ours that does `work` in the group. What it prints as a test is none of its
-    /// figures.
+    /// Returns a command that runs this binary as a worker doing `work` in the cgroups.
+    /// The test harness's output is discarded, so that stdout carries only the worker's
+    /// measurement.
     fn worker(&self, work: &str) -> Command {
         let mut command = Command::new("/bin/sh");
         command
@@ -204,7 +205,7 @@ fn redis(test: &str, data: &tempfile::TempDir) -> Option<Redis> {
     }
 }
 
-/// Has Redis count, and tells the processor time it got for it and how long it took.
+/// Runs a CPU-bound Lua loop in Redis and returns the CPU time used and the elapsed time.
 fn count(client: &mut Client) -> (Duration, Duration) {
     let used = |client: &mut Client| -> f64 {
         let told = client.say("INFO cpu");
@@ -245,8 +246,7 @@ fn redis_gets_its_quota_of_processor_time_and_all_of_it_after_the_heal() {
     group.node.limit_cpu(Some(20)).unwrap();
     assert!(prove(Some(20)) && !seems(None), "the probe tells a quota from none");
     let (n, got, took) = throttled(&mut client);
-    // In each period of 100 ms it gets 20 ms at most, and a tick more of a kernel that counts in
-    // ticks.
+    // Redis gets at most 20 ms per 100 ms period, plus one tick if the kernel accounts in ticks.
     let most = (took.as_secs_f64() * 10.0 + 2.0) * 0.03;
     println!("measured 20 % of a processor: {got:?} in {took:?}, {n} times throttled");
     assert!(n > 0 && got.as_secs_f64() <= most, "{got:?} in {took:?}, {n} times throttled");
@@ -256,7 +256,7 @@ fn redis_gets_its_quota_of_processor_time_and_all_of_it_after_the_heal() {
     assert_eq!(throttled(&mut client).0, 0, "after the heal");
 }
 
-/// Has Redis keep so many MiB more; what it answered.
+/// Stores `mebibytes` values of 1 MiB in Redis. Fails if the connection breaks.
 fn fill(redis: &Redis, mebibytes: usize) -> std::io::Result<()> {
     let mut client = redis.client();
     for number in 0..mebibytes {
@@ -291,7 +291,7 @@ fn the_kernel_kills_redis_when_it_takes_more_memory_than_it_may_and_not_after_th
         ("64".into(), 1)
     );
 
-    // The fault itself does not wait for the node to ask for memory.
+    // The memory fault forces the OOM kill with a hog instead of waiting for the node to allocate.
     let exhausted = exhaust(
         &group.node,
         4 << 10,

@@ -1,5 +1,5 @@
-//! The probes of bad links, on a switch that does what it is told, does nothing, or does not heal:
-//! each must be told from the others.
+//! Tests that the link probes distinguish a link fault that took effect from one that was never
+//! applied, and a successful heal from a failed one. The links are those of the user-space switch.
 
 #![allow(
     clippy::unwrap_used,
@@ -17,9 +17,9 @@ use squall_nemeses::link::{Burst, CLIENTS, Gate, Pair, Quality, Rate, Reorder};
 use squall_nemeses::switch::{Switch, can_open};
 use support::{Star, inside, skip};
 
-/// Patience with a loaded machine, where the effect is there.
+/// Timeout for probes that should succeed, generous enough for a loaded host.
 const BOUND: Duration = Duration::from_secs(10);
-/// Enough to see that it is not.
+/// Timeout for probes that should fail.
 const SHORT: Duration = Duration::from_millis(300);
 
 struct Bench {
@@ -29,7 +29,7 @@ struct Bench {
 }
 
 impl Bench {
-    /// Makes the links what `really` says, and probes for what `turns` claims.
+    /// Applies the link qualities `actual`, then probes for the changes in `claimed`.
     fn probe(
         &mut self,
         really: &BTreeMap<Pair, Quality>,
@@ -42,7 +42,8 @@ impl Bench {
     }
 }
 
-/// The four answers about one quality on some links.
+/// Checks the probe's result for `quality` on `links` in four cases: not injected, injected,
+/// not healed and healed.
 fn check(test: &str, links: &[(&str, &str)], quality: &Quality) {
     inside(test, || {
         if let Err(error) = can_open() {
@@ -66,7 +67,8 @@ fn check(test: &str, links: &[(&str, &str)], quality: &Quality) {
         assert!(!silent_failure.ok, "nothing was done: {silent_failure:?}");
         let is_once = quality.flap.is_some_and(|gate| gate.open_us == 0);
         let mut bites = bench.probe(&bad, &injection, if is_once { SHORT } else { BOUND });
-        // A machine that halts for all of a cut sends nothing into it. Then the link is cut anew.
+        // If the host stalls for the whole of a one-off cut, no packet meets the cut. Then cut
+        // again.
         let began = Instant::now();
         while is_once && !bites.ok && began.elapsed() < BOUND {
             bench.switch.apply(&healthy).unwrap();
@@ -74,8 +76,7 @@ fn check(test: &str, links: &[(&str, &str)], quality: &Quality) {
         }
         assert!(bites.ok, "{bites:?}");
         println!("measured {}", serde_json::to_string(&bites).unwrap());
-        // A reset is over when it happened, and so is a cut that comes once: what heals by itself
-        // is healed.
+        // Resets and one-off cuts end by themselves, so their heal cannot fail.
         let is_over = quality.resets > 0 || is_once;
         if !is_over {
             let lost_heal = bench.probe(&bad, &heal, SHORT);
@@ -141,7 +142,7 @@ fn what_a_cut_hides_is_neither_proved_nor_refuted() {
         let cut = BTreeMap::from([(there.clone(), Quality::cut())]);
         let report = bench.probe(&cut, &BTreeMap::from([(there.clone(), hidden)]), SHORT);
         assert!(!report.ok && report.saw_nothing(), "{report:?}");
-        // A connection needs both ways, and one of them is cut.
+        // A TCP connection needs both directions, and one of them is cut.
         let refused = Quality { refuse: true, ..Quality::default() };
         let healed = Turn { before: refused, now: Quality::default() };
         let report = bench.probe(&cut, &BTreeMap::from([(back, healed)]), SHORT);

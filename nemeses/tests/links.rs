@@ -1,5 +1,5 @@
-//! Every back end against the kernel: every shape of partition in a star of five namespaces, shown
-//! by full matrices.
+//! Tests every link-cutting back end against the real kernel. Each partition shape is applied to a
+//! star of five network namespaces and verified with a full reachability matrix.
 
 #![allow(
     clippy::unwrap_used,
@@ -22,7 +22,7 @@ use squall_nemeses::program_folders;
 use support::requirements::missing;
 use support::{Star, inside, skip};
 
-/// Long enough for a loaded machine; an idle one needs a few milliseconds.
+/// Timeout for a loaded host; an idle one needs a few milliseconds.
 const BOUND: Duration = Duration::from_secs(10);
 
 const WITH_PROGRAM: [BackEnd; 2] = [BackEnd::IptablesLegacy, BackEnd::IptablesNft];
@@ -117,7 +117,8 @@ fn policy_rules_cut_every_shape() {
     cuts_every_shape("policy_rules_cut_every_shape", BackEnd::PolicyRules);
 }
 
-/// Two sets take turns that both cut n1 -> n2; a flood over that pair must never find a gap.
+/// Alternates between two sets of cuts that both cut n1 -> n2, and checks that no packet of a UDP
+/// flood on that link gets through.
 fn leaves_no_gap_between_two_sets(test: &str, back_end: BackEnd) {
     inside(test, || {
         let star = Star::new(5);

@@ -1,12 +1,13 @@
-//! What every network must do, run against each: who reaches whom, what a cut is, what a heal is,
-//! and what bad links do.
+//! Conformance tests for every `Network` implementation: reachability, cuts, heals and degraded
+//! links.
 //!
-//! The networks are the switch and the kernel's with the best that this kernel has for bad links;
-//! with `SQUALL_NETEM_ONLY` set it is the kernel's with netem, and nothing else: so the last test
-//! runs the others in a User Mode Linux kernel, which has it.
+//! The tests run on the user-space switch and on the kernel network with the best traffic shaping
+//! available. With `SQUALL_NETEM_ONLY` set, they run only on the kernel network with netem. The
+//! last
+//! test uses this to run the others in a User Mode Linux kernel, which has netem.
 //!
-//! A network may refuse a quality; it must then say so and leave the links as they are. It must
-//! never take one and do less.
+//! A network may reject a link quality, and must then report it and leave the links unchanged.
+//! It must never accept a quality and apply only part of it.
 
 #![allow(
     clippy::unwrap_used,
@@ -31,11 +32,12 @@ use support::requirements::missing;
 use support::uml;
 use support::wired::{Wired, each_network};
 
-/// Patience with a loaded machine.
+/// Timeout that is generous enough for a loaded host.
 const BOUND: Duration = Duration::from_secs(10);
 impl Wired {
-    /// What a link from n1 to n2 of this quality does to a flow; `None` if this network refuses it,
-    /// which is checked.
+    /// Measures `flow` with `quality` on the link from n1 to n2, then heals the link and checks it.
+    /// Returns `None` if the network rejects the quality, after checking that the link is
+    /// unaffected.
     fn seen(&self, quality: &Quality, flow: Flow) -> Option<BTreeMap<Pair, Seen>> {
         let (there, back) = (Pair::new("n1", "n2"), Pair::new("n2", "n1"));
         let wanted = BTreeMap::from([(there.clone(), quality.clone())]);
@@ -81,8 +83,9 @@ const FLOW: Flow = Flow {
     patience: Duration::from_secs(1),
 };
 
-/// Whether a link keeps the order of a flow. The kernel has a queue for each processor, so that a sender
-/// which moves to another one may overtake itself, and on a busy machine some do.
+/// Returns whether the flow arrived in order, allowing for a few overtaken packets. The kernel has
+/// a
+/// queue per CPU, so on a busy host a sender that migrates to another CPU may overtake itself.
 fn keeps_order(seen: &Seen) -> bool {
     seen.overtaken() <= 5
 }
@@ -194,7 +197,8 @@ fn clients_are_cut_from_a_node_that_the_others_reach() {
     });
 }
 
-/// What the star, netem and the packet filter need of a kernel that loads nothing by itself.
+/// Kernel modules for the star, netem and the packet filter; User Mode Linux does not autoload
+/// them.
 const MODULES: [&str; 15] = [
     "veth",
     "sch_htb",

@@ -1,5 +1,5 @@
-//! The overlay: peers that are known beforehand reach each other, a cut below is a cut above, and
-//! packets are as large as VXLAN leaves room for.
+//! Tests of the VXLAN overlay: static peers reach each other, a cut in the underlay also cuts the
+//! overlay, and the MTU leaves room for the VXLAN header.
 
 #![allow(
     clippy::unwrap_used,
@@ -23,8 +23,8 @@ use support::{Star, inside, skip};
 
 const BOUND: Duration = Duration::from_secs(10);
 
-/// The nodes of a star, by their addresses in an overlay above it; `None` where the kernel has no
-/// VXLAN.
+/// Builds a VXLAN overlay on `star` and returns the nodes with their overlay addresses.
+/// Skips the test and returns `None` if the kernel has no VXLAN.
 fn overlaid(test: &str, star: &Star) -> Option<Vec<Target>> {
     let ends: Vec<OverlayEnd> = (1..)
         .zip(&star.targets)

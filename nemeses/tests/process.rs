@@ -1,5 +1,5 @@
-//! Kill and pause against the kernel: a pid namespace with an init, children, grandchildren, a
-//! namespace inside, and a process that forks without end.
+//! Tests of kill and pause against the real kernel, on PID namespaces that contain children,
+//! grandchildren, a nested namespace or a process that forks endlessly.
 
 #![allow(
     clippy::unwrap_used,
@@ -16,10 +16,10 @@ use nix::sched::{CloneFlags, unshare};
 use squall_nemeses::process::{self, Signal, is_paused, kill, pause, processes_of, resume};
 use support::inside;
 
-/// Long enough for a loaded machine.
+/// Timeout that is generous enough for a loaded host.
 const BOUND: Duration = Duration::from_secs(10);
 
-/// A node: the shell is pid 1 of a pid namespace of its own.
+/// A stand-in for a node: a shell that runs as PID 1 of its own PID namespace.
 struct Node {
     init: Child,
 }
@@ -27,7 +27,8 @@ struct Node {
 impl Node {
     fn start(script: &str) -> Node {
         let start = || {
-            // Of this thread's children alone, which is why it is a thread of its own.
+            // `CLONE_NEWPID` affects all later children of the calling thread, so use a separate
+            // thread.
             unshare(CloneFlags::CLONE_NEWPID).unwrap();
             Command::new("/bin/sh").args(["-c", script]).stdin(Stdio::null()).spawn().unwrap()
         };
@@ -46,7 +47,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // Dead already in most tests.
+        // In most tests the shell has already been killed.
         let _ = self.init.kill();
         self.init.wait().unwrap();
     }
@@ -61,11 +62,11 @@ fn until(condition: impl Fn() -> bool) {
 }
 
 const PARENT: usize = 4;
-/// Grows with every child that a process reaps.
+/// The field `cminflt` of `/proc/PID/stat`, which grows with every child that the process reaps.
 const FAULTS_OF_REAPED: usize = 11;
 const USER_TICKS: usize = 14;
 
-/// A field of `/proc/PID/stat`, counted as `man 5 proc` does.
+/// Returns field `number` of `/proc/PID/stat`, numbered as in `man 5 proc`.
 fn field(pid: u32, number: usize) -> Option<u64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     stat.rsplit_once(')')?.1.split_whitespace().nth(number - 3)?.parse().ok()
@@ -107,7 +108,7 @@ fn a_paused_node_does_nothing_until_it_is_continued() {
             processes.iter().map(|pid| field(*pid, USER_TICKS)).collect()
         };
         let before = spent(&paused.processes);
-        // Long enough for a process that runs to be charged a tick of 10 ms.
+        // Wait long enough for a running process to be charged a 10 ms tick.
         let until_then = Instant::now() + Duration::from_millis(50);
         until(|| Instant::now() > until_then);
         assert_eq!(spent(&paused.processes), before);

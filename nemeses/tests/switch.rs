@@ -1,5 +1,5 @@
-//! What only the user-space network does: clients' links, ports, resets, gulps, held packets,
-//! packets as files, the same chance again.
+//! Tests of the user-space switch: client links, port cuts, resets, held packets, packet captures
+//! and seeded, reproducible loss.
 
 #![allow(
     clippy::unwrap_used,
@@ -46,7 +46,7 @@ fn on(links: &[(&str, &str)], quality: &Quality) -> BTreeMap<Pair, Quality> {
     links.iter().map(|(from, to)| (Pair::new(*from, *to), quality.clone())).collect()
 }
 
-/// A connection from one end to another, both sides with a time limit.
+/// Opens a TCP connection and returns its client and server sockets, both with a read timeout.
 fn connection(star: &Star, from: &str, to: &str, port: u16) -> (TcpStream, TcpStream) {
     let listener = star.at(to, || TcpListener::bind((star.address(to), port)).unwrap());
     let client = star
@@ -81,7 +81,7 @@ fn connections_are_reset_at_both_ends_even_if_they_were_silent_and_new_ones_live
         let once = Quality { resets: 1, ..Quality::default() };
         let turned = switch.apply(&on(&[("n1", "n2")], &once)).unwrap();
         assert_eq!(turned.n_reset, 1);
-        // Neither end says anything: the RST comes by itself.
+        // Neither end sends anything: the switch injects the RST unprompted.
         for end in [&mut client, &mut server] {
             assert_eq!(end.read(&mut [0; 8]).unwrap_err().kind(), ErrorKind::ConnectionReset);
         }
@@ -155,8 +155,8 @@ fn a_cut_port_takes_its_connections_and_no_others() {
     });
 }
 
-/// Holds the `nth` packet that `n1` sends to `n2`, for `bound` at most, and tells its number when
-/// it is held.
+/// Holds the `nth` packet from n1 to n2 for at most `timeout`.
+/// The returned channel receives the packet's number once it is held.
 fn hold(switch: &Switch, nth: u64, bound: Duration) -> Receiver<u64> {
     let (held, told) = std::sync::mpsc::channel();
     let n_seen = AtomicU64::new(0);
@@ -183,7 +183,7 @@ fn a_held_packet_arrives_after_its_sender_has_ended_and_before_what_followed_it(
         client.write_all(b"held,").unwrap();
         let number = held.recv_timeout(BOUND).unwrap();
         client.write_all(b"behind").unwrap();
-        // The end of the connection follows what is held, too.
+        // The FIN also queues behind the held packet.
         drop(client);
         other.write_all(b"passes").unwrap();
         other_end.read_exact(&mut [0; 6]).unwrap();
@@ -280,8 +280,7 @@ fn the_log_tells_what_became_of_each_packet() {
 #[ignore = "needs tcpdump"]
 fn writes_packets_that_tcpdump_reads() {
     const NAME: &str = "writes_packets_that_tcpdump_reads";
-    // As root of a user namespace tcpdump cannot give up its rights, which it insists on: it reads
-    // outside.
+    // tcpdump insists on dropping privileges, which fails in a user namespace, so it runs outside.
     let folder = std::env::temp_dir().join(format!("squall-pcap-{}", outer_pid(NAME)));
     std::fs::create_dir_all(&folder).unwrap();
     switched(NAME, 2, |star, switch| {

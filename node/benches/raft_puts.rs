@@ -1,10 +1,10 @@
-//! Puts per second of the Raft store: three real node processes on loopback, their data on tmpfs,
-//! the trace on, and 64 clients that each wait for an answer, which comes after an fsync on a
-//! majority, before they ask again.
+//! Measures the put throughput of the Raft store. Three real node processes run on loopback with
+//! their data on tmpfs and tracing on. Each of 64 closed-loop clients waits for its reply, which
+//! follows an fsync on a majority.
 //!
-//! `cargo bench -p squall-node --bench raft_puts`; seconds and clients may follow behind `--`.
-//! Prints what was reached and the CPU time that a put took, which says what the machine can do
-//! even while others use it. Compare figures of one machine only.
+//! Run `cargo bench -p squall-node --bench raft_puts`, optionally with seconds and clients after
+//! `--`. It prints the throughput and the CPU time per put, which stays meaningful on a busy
+//! machine. Compare figures from the same machine only.
 
 #![allow(clippy::unwrap_used, reason = "a bench that cannot go on panics")]
 
@@ -24,7 +24,7 @@ use tokio::task::LocalSet;
 const HOST: Ipv4Addr = Ipv4Addr::new(127, 79, 0, 1);
 const WARM_UP: Duration = Duration::from_secs(1);
 
-/// Ended with the bench.
+/// The node processes, which are killed on drop.
 struct Nodes(Vec<Child>);
 
 impl Drop for Nodes {
@@ -58,8 +58,8 @@ fn start_nodes(folder: &Path) -> (Nodes, Vec<SocketAddr>) {
     (Nodes(nodes.collect()), addresses)
 }
 
-/// CPU time that a process has used, in us: user and system, the 14th and 15th field of its stat,
-/// in ticks of 10 ms (proc_pid_stat(5)).
+/// Returns a process's user plus system CPU time: fields 14 and 15 of its stat file, in ticks of 10
+/// ms (proc_pid_stat(5)).
 fn cpu_us(pid: &str) -> u64 {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
     let (_, fields) = stat.rsplit_once(')').unwrap();
@@ -96,7 +96,7 @@ async fn leader(addresses: &[SocketAddr]) -> SocketAddr {
     }
 }
 
-/// One client: counts acknowledged puts and their latency, in us, between the two instants.
+/// Runs one client. Counts its acknowledged puts between `from` and `until`, with latencies in µs.
 async fn put_on(
     address: SocketAddr,
     number: usize,
@@ -152,8 +152,8 @@ fn main() {
             task.await.unwrap();
         }
     }));
-    // Both counted from the start of the processes, the puts without the warm-up: a little too much
-    // per put.
+    // CPU time includes the warm-up but the put count does not, so the cost per put is slightly too
+    // high.
     let nodes_us: u64 = nodes.0.iter().map(|node| cpu_us(&node.id().to_string())).sum();
     let clients_us = cpu_us("self");
     let puts = done.get().max(1);

@@ -1,14 +1,14 @@
-//! The zoo: bugs that were found in other people's stores, planted into ours to see whether the
-//! harness finds them.
+//! The bug zoo: bugs found in other stores, planted in the built-in stores to test whether the
+//! harness detects them.
 //!
-//! Each is one small patch to the true code path: `if self.planted.has(Bug::…)`. In a release build
-//! that is the constant false, so a released binary holds none of them. In a debug build, or with
-//! the cargo feature `bugs`, `--bug ID` switches one on. Every build has the catalogue, so that it
-//! can list them. A documented setting (R + W <= N, wall-clock versions, no write-back) is not a
-//! bug.
+//! Each bug is a small branch in the real code path: `if self.planted.has(Bug::…)`. In a release
+//! build the condition is constant `false`, so released binaries contain no planted bugs. In a
+//! debug build, or with the cargo feature `bugs`, `--bug ID` enables one. Every build includes the
+//! catalogue, so that it can list the bugs. A documented weak setting (R + W <= N, wall-clock
+//! versions, no write-back) is not a bug.
 //!
-//! Sources: the column of the same name; the numbers are those of the catalogue that the project
-//! began with, so gaps are intended.
+//! Each entry cites its origin under `source`. The IDs come from the project's original catalogue,
+//! so the gaps are intentional.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 /// and `cargo test` share one build.
 pub const COMPILED: bool = cfg!(any(feature = "bugs", debug_assertions));
 
-/// Which store a bug is planted into.
+/// The built-in store that a planted bug belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Store {
@@ -26,41 +26,42 @@ pub enum Store {
     Quorum,
 }
 
-/// What the zoo knows of one bug.
+/// The catalogue entry of a planted bug.
 #[derive(Debug, Clone, Copy)]
 pub struct BugInfo {
-    /// The bug.
+    /// The bug's ID.
     pub bug: Bug,
-    /// What the store does wrong.
+    /// Description of the store's faulty behaviour.
     pub what: &'static str,
-    /// What that breaks.
+    /// The guarantee that the bug violates.
     pub breaks: &'static str,
-    /// Who had it.
+    /// The system or publication in which the bug was found.
     pub source: &'static str,
-    /// The least that reveals it: fault kinds or a profile, as `squall list faults` prints them.
+    /// The minimal fault kinds, or the profile, that expose the bug, as named by
+    /// `squall list faults`.
     pub faults: &'static [&'static str],
-    /// When those come and for how long: further arguments of `squall run` beside them. Empty if
-    /// the usual schedule will do.
+    /// Extra `squall run` arguments that set the timing of the faults; empty if the default
+    /// schedule suffices.
     pub schedule: &'static [&'static str],
-    /// The settings it shows under: further arguments of `squall run`.
+    /// Extra `squall run` arguments for the settings under which the bug appears.
     pub settings: &'static [&'static str],
-    /// The fault it cannot be found without and that does not exist yet.
+    /// A fault kind that is needed to expose the bug but is not implemented yet.
     pub waits_for: Option<&'static str>,
 }
 
 macro_rules! bugs {
     ($($id:ident, $store:ident, $what:literal, breaks $breaks:literal, source $source:literal,
        faults [$($fault:literal),*] $(, schedule [$($schedule:literal),*])?, settings [$($setting:literal),*] $(, waits for $waits:literal)?;)*) => {
-        /// A planted bug, by its number in the catalogue.
+        /// A planted bug, identified by its ID in the catalogue.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         pub enum Bug {
             $(#[doc = $what] $id,)*
-            /// The control: [`HARMLESS`].
+            /// The negative control: [`HARMLESS_CONTROL`].
             C1,
         }
 
         impl Bug {
-            /// Its number: `R04`.
+            /// Returns the bug's catalogue ID, such as `R04`.
             pub fn id(self) -> &'static str {
                 match self {
                     $(Bug::$id => stringify!($id),)*
@@ -68,7 +69,7 @@ macro_rules! bugs {
                 }
             }
 
-            /// The store it is planted into.
+            /// Returns the store that the bug is planted in.
             pub fn store(self) -> Store {
                 match self {
                     $(Bug::$id => Store::$store,)*
@@ -77,7 +78,7 @@ macro_rules! bugs {
             }
         }
 
-        /// The catalogue.
+        /// The catalogue of planted bugs, excluding the negative control.
         pub const BUGS: &[BugInfo] = &[
             $(BugInfo {
                 bug: Bug::$id,
@@ -198,8 +199,8 @@ bugs! {
         faults ["power"], settings [];
 }
 
-/// The control C1: a change that takes away a check which another one repeats. Whoever reports it
-/// reports a false alarm.
+/// The negative control C1, which removes a redundant check. Any violation reported for it is a
+/// false positive.
 pub const HARMLESS: BugInfo = BugInfo {
     bug: Bug::C1,
     what: "a harmless change, not a bug: the store skips a redundant check",
@@ -213,7 +214,7 @@ pub const HARMLESS: BugInfo = BugInfo {
 };
 
 impl BugInfo {
-    /// What is known of a bug.
+    /// Returns the catalogue entry of `bug`.
     pub fn of(bug: Bug) -> &'static BugInfo {
         BUGS.iter()
             .chain([&HARMLESS])
@@ -234,15 +235,15 @@ impl std::str::FromStr for Bug {
     }
 }
 
-/// The bug that is switched on in a node, if any.
+/// The planted bug that is enabled in a node, if any.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Planted(Option<Bug>);
 
 impl Planted {
-    /// A node with this bug.
+    /// Enables `bug`, if one is given.
     ///
     /// # Errors
-    /// If this build holds no bugs.
+    /// If a bug is requested but this build has no planted bugs.
     pub fn new(bug: Option<Bug>) -> Result<Planted, String> {
         match bug {
             Some(bug) if !COMPILED => Err(format!(
@@ -254,7 +255,7 @@ impl Planted {
         }
     }
 
-    /// Whether this bug is switched on. Always false in a build without bugs.
+    /// Returns whether `bug` is enabled. Always false in a build without planted bugs.
     pub fn has(self, bug: Bug) -> bool {
         COMPILED && self.0 == Some(bug)
     }

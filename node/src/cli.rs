@@ -1,4 +1,4 @@
-//! The command line of a node, for `squall-node …` and `squall node …` alike.
+//! The node's command line, shared by `squall-node` and `squall node`.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -68,7 +68,7 @@ pub struct NodeArgs {
 }
 
 impl NodeArgs {
-    /// The planted bug, if it is one of this store and part of this build.
+    /// Returns the bug selected by `--bug`, after checking that this store and build have it.
     fn planted(&self, store: bugs::Store) -> Result<Planted, String> {
         match self.bug {
             Some(bug) if bug.store() != store => Err(format!(
@@ -189,7 +189,7 @@ fn parse_domain(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// The failure domain of every member, in the order of the members; empty if none is given.
+/// Returns the failure domain of each member, in member order; empty if none is given.
 fn domains(members: &Members, given: &[(String, String)]) -> Result<Vec<Text>, String> {
     if let Some((stranger, _)) = given.iter().find(|(name, _)| members.index(name).is_none()) {
         return Err(format!("--domain {stranger}: no member with this name is listed with --peer"));
@@ -211,11 +211,11 @@ fn domains(members: &Members, given: &[(String, String)]) -> Result<Vec<Text>, S
     members.names().iter().map(of).collect()
 }
 
-/// Runs a node until SIGTERM or SIGINT. Builds its own runtime: call it from a thread that has
-/// none. Logs go to `tracing`, which the caller sets up.
+/// Runs a node until SIGTERM or SIGINT. Builds its own Tokio runtime, so it must not be called from
+/// within one. The caller sets up `tracing` for the logs.
 ///
 /// # Errors
-/// [`NodeError`]: options that do not fit, data that cannot be used, or a disk that failed.
+/// [`NodeError`] for invalid options, unusable data or a disk failure.
 pub fn run(command: &NodeCommand) -> Result<(), NodeError> {
     match &command.store {
         Store::Quorum(args) => {
@@ -230,7 +230,7 @@ pub fn run(command: &NodeCommand) -> Result<(), NodeError> {
     }
 }
 
-/// The address book that the options give, and this node in it.
+/// Returns the members listed with `--peer`, and this node's index among them.
 fn members(args: &NodeArgs) -> Result<(Members, NodeIndex), String> {
     let members = Members::new(args.peers.iter().map(|(name, _)| name.as_str()))?;
     let me = members
@@ -266,7 +266,7 @@ fn driver_config(
     }
 }
 
-/// Checks the options and makes them what core and driver take.
+/// Validates the options of a quorum node and builds the core and driver configurations.
 fn quorum_config(args: &QuorumArgs) -> Result<(QuorumConfig, DriverConfig), String> {
     let (members, me) = members(&args.node)?;
     let config = QuorumConfig {
@@ -297,7 +297,7 @@ fn quorum_config(args: &QuorumArgs) -> Result<(QuorumConfig, DriverConfig), Stri
     Ok((config, driver_config))
 }
 
-/// The same for a Raft node.
+/// Validates the options of a Raft node and builds the core and driver configurations.
 fn raft_config(args: &RaftArgs) -> Result<(RaftConfig, DriverConfig), String> {
     let (nodes, me) = members(&args.node)?;
     let all = || nodes.names().iter().cloned().collect();
@@ -325,8 +325,8 @@ fn raft_config(args: &RaftArgs) -> Result<(RaftConfig, DriverConfig), String> {
     Ok((config, driver_config))
 }
 
-/// A number from the operating system, by way of std's hasher keys, which are drawn from it: never
-/// from the seed, for two lives of a member's data that were started alike must differ.
+/// Returns a random number, using the OS-seeded keys of std's hasher. It must not depend on
+/// `--seed`: two data directories that a member creates with the same options must differ.
 fn number_from_entropy() -> u64 {
     RandomState::new().build_hasher().finish()
 }

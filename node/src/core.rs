@@ -1,150 +1,150 @@
-//! What a core is: the rules of one store as a pure state machine.
+//! The sans-IO core interface: a store's protocol as a pure state machine.
 //!
-//! A core is stepped with an event and the time, and answers with effects. It has no socket, no
-//! file, no clock and no chance of its own, so a simulator can drive thousands of cores in one
-//! thread and get the same decisions as the real driver. One driver serves every core.
+//! Each step takes an event and the current time, and produces effects. A core has no sockets,
+//! files, clocks or source of randomness, so a simulator can run thousands of cores in one thread
+//! and get the same decisions as the real driver.
 //!
-//! **What a driver promises.**
-//! 1. `load` gets every record of the log in order, then `Event::Start` comes once, before all
-//!    else.
-//! 2. Effects take place in order. Trace events are handed over before any later `Send` or `Reply`
-//!    leaves.
+//! **A driver guarantees the following.**
+//! 1. `load` receives every log record in order. `Event::Start` then arrives once, before any other
+//!    event.
+//! 2. Effects are executed in order. Trace events are written before any later `Send` or `Reply`
+//!    leaves the node.
 //! 3. The k-th `Append` or `Compact` since `Start` is durable once `Event::Durable { appended }`
-//!    with `appended >= k` arrives. A crash may keep any prefix of what was appended and not yet
-//!    reported.
-//! 4. A message may be lost, doubled, delayed and overtaken, and may arrive in another life of its
-//!    receiver. It is never altered, and `from` is true.
-//! 5. `Event::Wake` comes at or soon after `wake_at_ns`. Early or needless wakes are allowed.
+//!    with `appended >= k` arrives. A crash may keep any prefix of the records that were appended
+//!    but not yet reported durable.
+//! 4. A message may be lost, duplicated, delayed or reordered, and may reach a later incarnation of
+//!    its receiver. It is never altered, and `from` is correct.
+//! 5. `Event::Wake` arrives at or soon after `wake_at_ns`. Early and spurious wakes are allowed.
 
 use crate::members::{NodeIndex, Text};
 use crate::message::{Outcome, PeerMessage, RequestBody, RequestHeader};
 use crate::status::Standing;
 use crate::trace::TraceEvent;
 
-/// The time of one step.
+/// The monotonic and wall-clock time at which a core is stepped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Now {
-    /// CLOCK_MONOTONIC, in ns: for deadlines.
+    /// CLOCK_MONOTONIC in nanoseconds; used for deadlines.
     pub mono_ns: u64,
-    /// CLOCK_REALTIME, in ns since 1970: only for versions that are made of it.
+    /// CLOCK_REALTIME in nanoseconds since the Unix epoch; used only for clock-based versions.
     pub wall_ns: u64,
 }
 
-/// Where a reply goes.
+/// Identifies a client request, so that its reply can be routed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClientRef {
-    /// The driver's number of the connection.
+    /// The connection ID, assigned by the driver.
     pub connection: u64,
-    /// The client's number of the request.
+    /// The request ID, assigned by the client.
     pub request: u64,
 }
 
-/// What happens to a core.
+/// An input to a core's state machine.
 #[derive(Clone, Debug)]
 pub enum Event<M> {
-    /// The log is loaded and the incarnation durable: serve.
+    /// The log is loaded and the incarnation number is durable, so the core can start serving.
     Start {
-        /// The time namespace's shift of the monotonic clock, in ns, for the trace.
+        /// Offset of the monotonic clock in the node's time namespace, in ns; for the trace.
         mono_offset_ns: i64,
     },
-    /// A client asks.
+    /// A client request arrived.
     Request {
-        /// Where the answer goes.
+        /// The destination of the reply.
         client: ClientRef,
-        /// Deadline, client and sequence.
+        /// The request's deadline, client ID and sequence number.
         header: RequestHeader,
-        /// What is asked. The driver answers `status` and `hello` itself.
+        /// The requested operation. The driver handles `status` and `hello` itself.
         body: RequestBody,
     },
     /// A peer's message arrived.
     Message {
-        /// The peer.
+        /// The sending peer.
         from: NodeIndex,
-        /// Its message.
+        /// The received message.
         message: M,
     },
-    /// The first `appended` records of this life are durable.
+    /// The first `appended` records of this incarnation are durable.
     Durable {
-        /// A count, never decreasing.
+        /// Number of durable records; never decreases.
         appended: u64,
     },
-    /// A link to a peer was made; what was sent before may be lost.
+    /// A connection to a peer was established; messages sent earlier may have been lost.
     LinkUp {
-        /// The peer.
+        /// The newly connected peer.
         peer: NodeIndex,
     },
-    /// Time passed.
+    /// A timer tick: the core should check its deadlines.
     Wake,
 }
 
-/// What a core wants done.
+/// An action that a core asks its driver to perform.
 #[derive(Clone, Debug)]
 pub enum Effect<M> {
-    /// Add a record to the log. Numbered from 1 by their order.
+    /// Appends a record to the log. Records are numbered in order, starting at 1.
     Append {
-        /// The record, opaque to the driver, not empty.
+        /// The non-empty record, which is opaque to the driver.
         record: Vec<u8>,
     },
-    /// Replace the whole log by these records, atomically: whatever happens, the disk holds all
-    /// that was before, or these. Counts as one record: it is durable with everything it replaced
-    /// once `Event::Durable` reaches its number.
+    /// Atomically replaces the whole log: after a crash the disk holds either the old log or these
+    /// records. Counts as one record, which is durable (with everything that it replaced) once
+    /// `CoreEvent::Durable` reaches its number.
     Compact {
-        /// The records, not empty.
+        /// The new contents of the log; must not be empty.
         records: Vec<Vec<u8>>,
     },
-    /// Send to another node (never to itself). May be dropped.
+    /// Sends a message to another node (never to the sender itself). The message may be dropped.
     Send {
-        /// The peer.
+        /// The receiving peer.
         to: NodeIndex,
-        /// The message.
+        /// The message to send.
         message: M,
     },
-    /// Answer a client.
+    /// Replies to a client request.
     Reply {
-        /// Whom.
+        /// The request being answered.
         client: ClientRef,
-        /// The answer.
+        /// The result of the request.
         outcome: Outcome,
     },
-    /// Write to the event trace.
+    /// Writes an event to the trace.
     Trace(TraceEvent),
-    /// End the node: it must not take part any more.
+    /// Stops the node, which must no longer take part in the cluster.
     Stop {
-        /// A sentence for the operator: why, and what to do.
+        /// A message for the operator, with the cause and the fix.
         reason: String,
     },
 }
 
-/// What makes a frame one of a kind, together with the name of its sender.
+/// The incarnation and Lamport timestamp that, with the sender's name, uniquely identify a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stamp {
-    /// Which life of the sender.
+    /// The sender's incarnation number.
     pub incarnation: u64,
-    /// The Lamport stamp of the frame.
+    /// The frame's Lamport timestamp.
     pub lamport: u64,
 }
 
-/// What a core tells about itself for `status`.
+/// Counters that a core reports in response to a `status` request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CoreHealth {
-    /// Keys held durably.
+    /// Number of keys stored durably.
     pub keys: u64,
-    /// Operations accepted and not answered.
+    /// Number of operations accepted but not yet answered.
     pub open_operations: u64,
 }
 
-/// The rules of one store, for one node.
+/// One node's share of a store's protocol, as a sans-IO state machine.
 pub trait Core {
-    /// What nodes of this store say to each other.
+    /// The message type that nodes of this store exchange.
     type Message: PeerMessage;
 
-    /// Takes one record of the log at start.
+    /// Replays one log record during startup.
     ///
     /// # Errors
-    /// A sentence if the record is none of this core's.
+    /// A message if the record is not a valid record of this core.
     fn load(&mut self, record: &[u8]) -> Result<(), String>;
 
-    /// One step: `effects` is appended to.
+    /// Handles one event and appends the resulting effects to `effects`.
     fn step(
         &mut self,
         now: Now,
@@ -152,30 +152,29 @@ pub trait Core {
         effects: &mut Vec<Effect<Self::Message>>,
     );
 
-    /// When this core wants to be woken, on the monotonic clock in ns.
+    /// Returns the monotonic time, in ns, at which the core next needs a wake event.
     fn wake_at_ns(&self) -> Option<u64>;
 
-    /// How the core is.
+    /// Returns the core's counters for the `status` response.
     fn health(&self) -> CoreHealth;
 
-    /// Where the core stands in its cluster, for `status`.
+    /// Returns the node's role in its cluster for the `status` response, if the store has roles.
     fn standing(&self) -> Option<Standing> {
         None
     }
 
-    /// The failure domain that the node knows to be in, for `status`.
+    /// Returns the node's configured failure domain for the `status` response.
     fn domain(&self) -> Option<Text> {
         None
     }
 
-    /// What the trace shall say of a message that leaves in this frame, right before it does.
+    /// Returns the trace event, if any, to write just before `message` is sent.
     fn sent(&self, to: NodeIndex, message: &Self::Message, stamp: Stamp) -> Option<TraceEvent> {
         let _ = (to, message, stamp);
         None
     }
 
-    /// What the trace shall say of a message that arrived in this frame, right before the core is
-    /// stepped with it.
+    /// Returns the trace event, if any, to write just before the core handles a received `message`.
     fn received(
         &self,
         from: NodeIndex,

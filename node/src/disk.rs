@@ -1,23 +1,23 @@
-//! Small steps on the disk that are easy to forget: a new name is durable only when its directory
-//! was synced too.
+//! Durable file system operations. A new directory entry is durable only after its directory has
+//! been fsynced.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
-/// Makes the names in a directory durable.
+/// Fsyncs a directory, which makes its entries durable.
 ///
 /// # Errors
-/// What open or fsync failed with.
+/// If the directory cannot be opened or synced.
 pub fn sync_directory(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
-/// Creates a directory and its missing parents, and makes its name durable. An existing one is left
-/// as it is.
+/// Creates a directory and any missing parents, and makes its entry durable. Does nothing if the
+/// directory exists.
 ///
 /// # Errors
-/// What the creation or an fsync failed with.
+/// If the creation or the fsync fails.
 pub fn create_directory(directory: &Path) -> io::Result<()> {
     if directory.is_dir() {
         return Ok(());
@@ -29,23 +29,24 @@ pub fn create_directory(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// Replaces the file `directory/name` as a whole: after a crash at any moment it holds the old
-/// content or the new.
+/// Atomically replaces the file `directory/name`: after a crash it holds either the old or the new
+/// content.
 ///
-/// Write to a temporary name, fsync, rename, fsync the directory (Pillai et al., OSDI 2014).
+/// Writes a temporary file, fsyncs it, renames it and fsyncs the directory (Pillai et al., OSDI
+/// 2014).
 ///
 /// # Errors
-/// What any of the four steps failed with.
+/// If any of the four steps fails.
 pub fn replace_file(directory: &Path, name: &str, content: &[u8]) -> io::Result<()> {
     rename_over(directory, name, content)?;
     sync_directory(directory)
 }
 
-/// The first three of the four steps: a crash may still take the old file back, and all that is
-/// written to the new one.
+/// Like [`replace_file`], but without the directory fsync. A crash can bring back the old file and
+/// lose everything written to the new one.
 ///
 /// # Errors
-/// What any of the steps failed with.
+/// If the write, fsync or rename fails.
 pub(crate) fn rename_over(directory: &Path, name: &str, content: &[u8]) -> io::Result<()> {
     let temporary = directory.join(format!("{name}.new"));
     let mut file = File::create(&temporary)?;

@@ -1,4 +1,4 @@
-//! Why a node cannot start or must end.
+//! Errors that prevent a node from starting or force it to exit.
 
 use std::io;
 use std::net::SocketAddr;
@@ -9,58 +9,59 @@ use thiserror::Error;
 use crate::incarnation::IncarnationError;
 use crate::wal::WalError;
 
-/// The error of this crate's program. Printed with its sources it makes one line.
+/// A fatal error of a node. Printed with its sources, it forms one line.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum NodeError {
-    /// The options do not fit together. Says which one, its value, and what fits.
+    /// The options are invalid. The message names the option, its value and the valid values.
     #[error("{0}")]
     Usage(String),
-    /// The log is damaged, or the disk refused to read it.
+    /// The log is damaged or cannot be read.
     #[error(transparent)]
     Wal(#[from] WalError),
-    /// No new incarnation could be begun.
+    /// The incarnation number could not be advanced.
     #[error(transparent)]
     Incarnation(#[from] IncarnationError),
-    /// Another process has this data folder.
+    /// Another process has locked the data directory.
     #[error("the data directory {path} is in use by another process", path = .path.display())]
     DataInUse {
-        /// The folder.
+        /// The locked data directory.
         path: PathBuf,
     },
-    /// A file or folder needed at start cannot be used.
+    /// A file or directory needed at startup is not accessible.
     #[error("cannot {action} {path}", path = .path.display())]
     File {
-        /// What was tried: `create`, `open` and so on.
+        /// The operation that failed: `create`, `open` and so on.
         action: &'static str,
-        /// On what.
+        /// The file or directory concerned.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// The address is not ours to listen on.
+    /// The listening socket cannot be bound.
     #[error("cannot listen on {address}")]
     Listen {
-        /// What was asked for.
+        /// The requested listen address.
         address: SocketAddr,
-        /// What the system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// A write or fsync of the log failed. Never retried: nobody knows what is durable then.
+    /// A write or fsync of the log failed. It is never retried, because it is then unknown what is
+    /// durable.
     #[error("the node is exiting because it cannot write or fsync its log")]
     LogFailed(#[source] io::Error),
-    /// A write to the trace failed. What it describes must not be seen, so the node ends.
+    /// A write to the trace failed. The node exits, so that no untraced effect becomes visible.
     #[error("the node is exiting because it cannot write its trace")]
     TraceFailed(#[source] io::Error),
-    /// The core must not take part any more. Says why and what to do.
+    /// The core stopped the node. The message gives the cause and the fix.
     #[error("{0}")]
     Stopped(String),
-    /// The runtime, a signal handler or a thread could not be made.
+    /// The runtime, a signal handler or a thread could not be set up.
     #[error("cannot {action}")]
     System {
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
-        /// What the system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }

@@ -1,61 +1,61 @@
-//! Frames: how one message is told from the next on a TCP connection.
+//! Length-prefixed framing of messages on a TCP connection.
 //!
-//! A frame is a length, four bytes, most significant first, then that many bytes of payload. A
-//! length of zero or past the bound is an error that ends the connection: the reader never searches
-//! for the next frame, because bytes that looked like one could be anything. The decoder does no
-//! input or output; the driver and the tests feed it.
+//! A frame is a four-byte big-endian length followed by that many bytes of payload. A length of
+//! zero or above the limit is an error that closes the connection. The reader never tries to
+//! resynchronise, because arbitrary bytes can look like a frame. The decoder does no I/O; the
+//! driver and the tests supply its input.
 
 use thiserror::Error;
 
-/// The longest payload a client may send, and the longest a node sends to a client, in bytes.
+/// Maximum payload between a client and a node, in either direction, in bytes.
 pub const PAYLOAD_BYTES_MAX: usize = 1 << 20;
 
-/// The longest payload between peers: a value that just fitted into a client's frame travels on
-/// with a longer header.
+/// Maximum payload between peers, in bytes. It leaves room to forward a maximal client value with a
+/// longer header.
 pub const PEER_PAYLOAD_BYTES_MAX: usize = PAYLOAD_BYTES_MAX + (64 << 10);
 
-/// Bytes of the length in front of every payload.
+/// Size of the length prefix of a frame.
 pub const LENGTH_BYTES: usize = 4;
 
-/// Why a connection's bytes are no frames.
+/// An invalid length prefix in a connection's byte stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum FrameError {
-    /// A length past the bound.
+    /// The length exceeds the decoder's limit.
     #[error("the frame header announces {length} bytes; the maximum is {bound}")]
     TooLarge {
-        /// What the sender announced, in bytes.
+        /// The announced payload length, in bytes.
         length: usize,
-        /// What this reader accepts, in bytes.
+        /// The decoder's limit, in bytes.
         bound: usize,
     },
-    /// A length of zero: there is no empty message.
+    /// The length is zero, but messages cannot be empty.
     #[error("the frame header announces 0 bytes; a frame must have at least 1")]
     Empty,
 }
 
-/// Cuts a stream of bytes into payloads.
+/// Splits a byte stream into frame payloads.
 #[derive(Debug)]
 pub struct Decoder {
     buffer: Vec<u8>,
-    /// Everything before this place was handed out.
+    /// Offset of the first byte in `buffer` that has not been consumed.
     start: usize,
     bound: usize,
 }
 
 impl Decoder {
-    /// A decoder that accepts payloads of 1 to `bound` bytes.
+    /// Creates a decoder that accepts payloads of 1 to `bound` bytes.
     pub fn new(bound: usize) -> Decoder {
         Decoder { buffer: Vec::new(), start: 0, bound }
     }
 
-    /// Accepts payloads up to `bound` from now on (a connection that turned out to be a peer's).
+    /// Changes the payload limit; used when a connection turns out to be a peer link.
     pub fn set_bound(&mut self, bound: usize) {
         self.bound = bound;
     }
 
-    /// Where the driver puts bytes that arrived: append only. Used-up bytes are dropped here, so
-    /// the buffer never holds more than one unfinished frame and one read.
+    /// Returns the buffer to which received bytes must be appended. Discards consumed bytes first,
+    /// so the buffer never holds more than one partial frame and one read.
     pub fn space(&mut self) -> &mut Vec<u8> {
         if self.start > 0 {
             self.buffer.drain(..self.start);
@@ -64,11 +64,11 @@ impl Decoder {
         &mut self.buffer
     }
 
-    /// The next whole payload, `None` if more bytes are needed.
+    /// Returns the next complete payload, or `None` if more bytes are needed.
     ///
     /// # Errors
-    /// [`FrameError`] as soon as a length is read that is zero or past the bound; nothing is
-    /// allocated for it.
+    /// [`FrameError`] as soon as a length is zero or above the limit; no memory is allocated for
+    /// such a frame.
     pub fn next_payload(&mut self) -> Result<Option<&[u8]>, FrameError> {
         let rest = &self.buffer[self.start..];
         let Some((length, after)) = rest.split_first_chunk::<LENGTH_BYTES>() else {
@@ -89,18 +89,16 @@ impl Decoder {
         Ok(Some(&self.buffer[from..self.start]))
     }
 
-    /// True if bytes of an unfinished frame are held: the end of the stream here is a cut, not an
-    /// end.
+    /// Returns whether a partial frame is buffered, in which case end of stream means truncation.
     pub fn is_inside_a_frame(&self) -> bool {
         self.start < self.buffer.len()
     }
 }
 
-/// Appends one frame to `buffer`: `write` produces the payload straight behind the length, without
-/// a copy.
+/// Appends one frame to `buffer`. `write` produces the payload in place, after the length prefix.
 ///
 /// # Errors
-/// Whatever `write` failed with; the buffer is then as before.
+/// The error of `write`; the buffer is then left unchanged.
 pub fn encode<E>(
     buffer: &mut Vec<u8>,
     write: impl FnOnce(&mut Vec<u8>) -> Result<(), E>,

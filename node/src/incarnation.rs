@@ -1,6 +1,8 @@
-//! Incarnations: which life of a node this is. Versions and operation numbers are unique only
-//! within one life, so the number of the life is made durable, file and directory, before the node
-//! does anything that others can see.
+//! The incarnation number, which counts a node's starts.
+//!
+//! Version and operation numbers are unique only within one incarnation. The incarnation number is
+//! therefore made durable (file and directory) before the node does anything that others can
+//! observe.
 
 use std::fs;
 use std::io;
@@ -12,41 +14,42 @@ use crate::disk;
 
 const FILE: &str = "incarnation";
 
-/// Why no new incarnation could be begun.
+/// The reason why the incarnation number could not be advanced.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum IncarnationError {
-    /// The disk refused.
+    /// The incarnation file cannot be read or replaced.
     #[error("the incarnation file {path} cannot be read or replaced", path = .path.display())]
     Io {
-        /// The file.
+        /// Path of the incarnation file.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// The file holds something else than a number and a line end. It is only ever replaced as a
-    /// whole, so this is damage, not a crash.
+    /// The file does not contain a number and a newline. It is always replaced atomically, so this
+    /// indicates corruption, not a crash.
     #[error("the incarnation file {path} is damaged: it contains `{content}`", path = .path.display())]
     Damaged {
-        /// The file.
+        /// Path of the incarnation file.
         path: PathBuf,
-        /// What it holds, escaped, at most 40 characters.
+        /// The file's content, escaped and truncated to 40 characters.
         content: String,
     },
-    /// Data without an incarnation: starting at 1 would give old versions to new values.
+    /// The log has data but the file is missing. Restarting at 1 would reuse old versions for new
+    /// values.
     #[error("the incarnation file {path} is missing although the log contains data, so the node \
          cannot tell how often it has been started", path = .path.display())]
     Missing {
-        /// The file.
+        /// The expected path of the incarnation file.
         path: PathBuf,
     },
 }
 
-/// Begins the next life of the node whose data lie in `directory`: returns its number, from 1, once
-/// that is durable. `has_data` says whether an earlier life left anything in the log.
+/// Durably increments the incarnation number in `directory` and returns it; the first is 1.
+/// `has_data` states whether the log is non-empty.
 ///
 /// # Errors
-/// [`IncarnationError`]; the node must not serve then.
+/// [`IncarnationError`], after which the node must not serve.
 pub fn begin(directory: &Path, has_data: bool) -> Result<u64, IncarnationError> {
     let path = directory.join(FILE);
     let io_error = |source| IncarnationError::Io { path: path.clone(), source };
@@ -66,8 +69,8 @@ pub fn begin(directory: &Path, has_data: bool) -> Result<u64, IncarnationError> 
     Ok(next)
 }
 
-/// The number in the file; the line end proves that it is whole. The bound keeps `previous + 1` and
-/// the Lamport clock exact.
+/// Parses the incarnation file, whose final newline proves that it is complete. The upper bound
+/// keeps `previous + 1` and the Lamport clock from overflowing.
 fn parse(content: &[u8]) -> Option<u64> {
     let digits = std::str::from_utf8(content).ok()?.strip_suffix('\n')?;
     digits.parse().ok().filter(|number| (1..u64::from(u32::MAX)).contains(number))

@@ -1,45 +1,46 @@
-//! The Lamport clock (Lamport 1978): one number that grows along every cause, stamped on every
-//! frame and every trace event.
+//! The Lamport clock (Lamport 1978), whose timestamps appear on every frame and trace event.
 //!
-//! A node that restarts must not stamp below its own earlier events, and the clock itself is not
-//! written to disk. So each life starts at `start * 2^32`: no life makes four thousand million
-//! stamps, and the number stays below 2^53, which every JSON reader holds exactly, for two million
-//! lives. `start` counts the starts of all nodes together, by whoever starts them. A node's own
-//! count, its incarnation, is not enough: by messages it takes over the stamps of a node that was
-//! started more often, and falls behind them when it is started again itself. It is what is left
-//! where nobody counts, and then stamps may go back when all nodes that had the higher ones lose
-//! their power at once.
+//! A restarted node must not issue timestamps below its earlier ones, yet the clock is not
+//! persisted. Each incarnation therefore begins at `start * 2^32`. No incarnation issues 2^32
+//! timestamps, and for two million starts the value stays below 2^53, which every JSON reader
+//! represents exactly.
+//!
+//! `start` counts the starts of all nodes together and is supplied by whatever launches them. The
+//! node's own incarnation number is not enough: through messages, a node adopts the timestamps of a
+//! peer that has restarted more often, and would fall below them at its own next restart. The
+//! incarnation number is only the fallback when no count is supplied. Timestamps can then go
+//! backwards if all nodes that held the higher ones lose power at once.
 
-/// Stamps above this are not believed: a hostile client could else push the clock of the whole
-/// cluster to its end.
+/// Received timestamps above this are ignored, so that a hostile client cannot exhaust the
+/// cluster's clocks.
 const STAMP_MAX: u64 = 1 << 53;
 
-/// A node's logical clock.
+/// A node's Lamport clock.
 #[derive(Clone, Debug)]
 pub struct Lamport {
     now: u64,
 }
 
 impl Lamport {
-    /// The clock of a new life of a node: the first number of its start.
+    /// Creates a clock that begins at `start * 2^32`, for the cluster's `start`-th node start.
     pub fn of_start(start: u64) -> Lamport {
         Lamport { now: start.saturating_mul(1 << 32).min(STAMP_MAX) }
     }
 
-    /// The stamp for the next frame or trace event: larger than all before.
+    /// Advances the clock and returns the timestamp for the next frame or trace event.
     pub fn tick(&mut self) -> u64 {
         self.now = self.now.saturating_add(1);
         self.now
     }
 
-    /// Takes note of a stamp that was received, so that all later ones are larger.
+    /// Advances the clock to a received timestamp, so that all later timestamps exceed it.
     pub fn observe(&mut self, stamp: u64) {
         if stamp <= STAMP_MAX {
             self.now = self.now.max(stamp);
         }
     }
 
-    /// The latest stamp given or seen.
+    /// Returns the highest timestamp issued or observed.
     pub fn now(&self) -> u64 {
         self.now
     }

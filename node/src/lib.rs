@@ -1,41 +1,40 @@
-//! The stores under test: real nodes with real sockets and real disks, made to be tormented and
-//! judged.
+//! The built-in stores under test: a quorum store and a Raft store that run as real processes with
+//! real sockets and disks.
 //!
 //! ```
 //! use squall_node::members::Members;
 //! use squall_node::ring::Ring;
 //!
-//! // Who keeps a key is a function of its name and the members: no node has to ask another one.
+//! A key's replicas depend only on the key and the members, so no lookup is needed.
 //! let members = Members::new(["n1", "n2", "n3", "n4", "n5"]).expect("five names");
 //! let homes = Ring::new(&members, 64).homes("cart", 3);
 //! assert_eq!(homes.len(), 3);
 //! assert_eq!(homes, Ring::new(&members, 64).homes("cart", 3));
 //! ```
 //!
-//! **The main decision: sans-IO cores under one driver.** A core ([`core::Core`]) is a pure state
-//! machine, `step(now, event) -> effects`, without a socket, a file, a clock or chance. One
-//! [`driver`] owns all four and serves every core; a simulator can drive the same cores, thousands
-//! of them in one thread, and repeat a run exactly. The decision not taken: async code that awaits
-//! replies and fsyncs where it needs them. It reads more easily, but its order of events is the
-//! scheduler's, so no seed repeats it, and the order that the trace promises (events before what
-//! depends on them) would have to be proved for every await.
+//! Each store is a sans-IO core ([`core::Core`]): a pure state machine,
+//! `step(now, event) -> effects`, without sockets, files, clocks or randomness. One [`driver`]
+//! provides those for every core. The simulator drives the same cores, thousands in one thread, and
+//! can repeat a run exactly. Async code that awaits replies and fsyncs would be easier to read, but
+//! the scheduler would decide its order of events. No seed could reproduce that order, and the
+//! trace's guarantee (an event is written before anything that depends on it) would have to be
+//! proved at every await.
 //!
-//! | file | is |
+//! | module | purpose |
 //! |---|---|
-//! | [`cli`] | the command line, also of `squall node` |
-//! | [`bugs`] | bugs of other stores, planted to test the harness |
-//! | [`core`] | what a core is: events, effects, promises of a driver |
-//! | [`quorum`] | the quorum store: puts, gets, replica |
-//! | [`raft`] | the Raft store: elections, one replicated log, snapshots, members, sessions |
-//! | [`driver`] | sockets, disk, time, chance |
-//! | [`sim`] | the same for thousands of cores in one thread: a simulated network, disks, clocks, crashes |
-//! | [`frame`], [`message`] | the wire; `PROTOCOL.md` for readers of other languages |
-//! | [`wal`], [`incarnation`], [`disk`] | what survives a crash |
-//! | [`ring`], [`members`], [`version`], [`vector`] | who keeps a key, who is who, which value is newer, which are concurrent |
-//! | [`trace`], [`lamport`], [`status`] | what a node tells about itself |
+//! | [`cli`] | the command line, shared with `squall node` |
+//! | [`bugs`] | bugs from other stores, planted to test the harness |
+//! | [`core`] | the core interface: events, effects and the driver's guarantees |
+//! | [`quorum`] | the quorum store: puts, gets, replicas |
+//! | [`raft`] | the Raft store: elections, log replication, snapshots, membership, sessions |
+//! | [`driver`] | sockets, disk, clocks and randomness |
+//! | [`sim`] | the simulator: network, disks, clocks and crashes for many cores in one thread |
+//! | [`frame`], [`message`] | the wire protocol; `PROTOCOL.md` specifies it for other languages |
+//! | [`wal`], [`incarnation`], [`disk`] | durable state |
+//! | [`ring`], [`members`], [`version`], [`vector`] | key placement, membership, versions, version vectors |
+//! | [`trace`], [`lamport`], [`status`] | the event trace and status reports |
 //!
-//! Absent: this crate imports nothing of the harness, and does not know that it is tested, but for
-//! its trace.
+//! This crate does not depend on the harness. The trace is its only concession to being tested.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! The thin program of the node crate; `squall node …` is the same thing.
+//! The `squall-node` binary, which is equivalent to `squall node`.
 
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
@@ -24,7 +24,7 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let code = error.exit_code();
-            // Nobody is left to tell if stderr is closed.
+            // If stderr is closed, the error cannot be reported anywhere.
             let _ = writeln!(std::io::stderr(), "error: {:#}", anyhow::Error::from(error));
             ExitCode::from(code)
         }

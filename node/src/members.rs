@@ -1,33 +1,31 @@
-//! The members of a cluster: their names, in one order that every node agrees on.
+//! The member table of a cluster: the node names, in an order that every node agrees on.
 //!
-//! Inside a core a node is a small index into this table; on the wire and in the trace it is always
-//! the name.
+//! A core refers to a node by its index in this table. Messages and the trace always use the name.
 
 use std::sync::Arc;
 
-/// Text that is shared, not copied: keys, values, node names.
+/// A cheaply cloned, reference-counted string for keys, values and node names.
 pub type Text = Arc<str>;
 
-/// The longest node name, in bytes. A name stands in every version, so it has to stay small.
+/// Maximum length of a node name, in bytes. Every version contains a name, so it must be short.
 pub const NAME_BYTES_MAX: usize = 64;
 
-/// Place of a node in [`Members`]: the same number on every node that was started with the same
-/// member list.
+/// Index of a node in [`MemberTable`]; the same on all nodes started with the same member list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeIndex(pub u16);
 
-/// All members, sorted by name, without doubles.
+/// The names of all cluster members, sorted and unique.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Members {
     names: Vec<Text>,
 }
 
 impl Members {
-    /// Sorts the names and checks them.
+    /// Validates and sorts the names.
     ///
     /// # Errors
-    /// A sentence for the user: no member, more than 1,024, a double name, or a name that is empty,
-    /// longer than [`NAME_BYTES_MAX`] or made of other characters than letters, digits, `.`, `_`
+    /// A message for the user if there are no names or more than 1,024, or if a name is duplicated,
+    /// empty, longer than [`NAME_BYTES_MAX`] or has characters other than letters, digits, `.`, `_`
     /// and `-`.
     pub fn new<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<Members, String> {
         let mut names: Vec<Text> = names.into_iter().map(Text::from).collect();
@@ -51,28 +49,28 @@ impl Members {
         Ok(Members { names })
     }
 
-    /// The index of a name, or `None` for a stranger.
+    /// Returns the index of `name`, or `None` if it is not a member.
     pub fn index(&self, name: &str) -> Option<NodeIndex> {
         let place = self.names.binary_search_by(|candidate| candidate.as_ref().cmp(name)).ok()?;
         Some(NodeIndex(u16::try_from(place).expect("at most 1024 members exist")))
     }
 
-    /// The name behind an index made by this table.
+    /// Returns the name at `index`, which must come from this table.
     pub fn name(&self, index: NodeIndex) -> &Text {
         &self.names[usize::from(index.0)]
     }
 
-    /// All names, sorted.
+    /// Returns all names, in sorted order.
     pub fn names(&self) -> &[Text] {
         &self.names
     }
 
-    /// All indices, ascending.
+    /// Returns all indices, in ascending order.
     pub fn indices(&self) -> impl Iterator<Item = NodeIndex> + use<> {
         (0..u16::try_from(self.names.len()).expect("at most 1024 members exist")).map(NodeIndex)
     }
 
-    /// How many members there are, at least one.
+    /// Returns the number of members, which is at least one.
     pub fn count(&self) -> usize {
         self.names.len()
     }

@@ -1,12 +1,10 @@
-//! The messages inside the frames: what clients ask, what nodes answer, and how nodes greet each
-//! other.
+//! The wire messages: client requests, node replies, and the greetings between nodes.
 //!
-//! Every payload is one JSON object with three parts: `v`, the format version; `header`, which
-//! carries what every message may carry (a Lamport stamp, the client's name, its sequence number, a
-//! deadline) and may grow; and `body`, an object with one known member that names the message.
-//! Unknown members are skipped everywhere, so a node of the next version can add some, and a peer
-//! of the version before is understood. `PROTOCOL.md` tells the same to a reader who writes a
-//! client in another language.
+//! Every payload is a JSON object with three fields. `v` is the format version. `header` holds
+//! extensible metadata (Lamport timestamp, client name, sequence number, deadline). `body` is an
+//! object with one known field, whose name is the message type. Unknown fields are ignored
+//! everywhere, so the next version can add fields and still interoperate with this one.
+//! `PROTOCOL.md` specifies the format for clients in other languages.
 
 mod client;
 mod peer;
@@ -21,11 +19,11 @@ use serde::{Deserialize, Serialize};
 /// The format version this node writes.
 pub const FORMAT_VERSION: u32 = 1;
 
-/// The highest format version this node reads: the next one may only add members, which are
-/// skipped.
+/// The highest format version that this node reads. The next version may only add fields, which are
+/// ignored.
 pub const FORMAT_VERSION_READ_MAX: u32 = 2;
 
-/// A message without content: `{}`. Members that a later version adds are skipped.
+/// A message body without fields: `{}`. Fields added by a later version are ignored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Empty {}
 

@@ -1,37 +1,36 @@
-//! Placement: a consistent hash ring with virtual nodes (Karger et al. 1997; Dynamo, SOSP 2007,
-//! §4.2).
+//! Places replicas on a consistent hash ring with virtual nodes (Karger et al. 1997; Dynamo, SOSP
+//! 2007, §4.2).
 //!
-//! Every member owns `vnodes` points on a circle of 2^64; a key's home replicas are the first N
-//! distinct members clockwise from the key's own point. A member more or less moves only the keys
-//! of its own arcs: about K/n of K keys.
+//! Each member owns `vnodes` points on a ring of 2^64 positions. A key's home replicas are the
+//! first N distinct members clockwise from the key's hash. Adding or removing a member moves only
+//! the keys on its own arcs: about K/n of K keys.
 //!
-//! Where members are in failure domains, replicas go to different ones as long as there are any:
-//! the walk clockwise passes over members whose domain has a replica already, and comes back to
-//! them when every domain has one (as Cassandra's `NetworkTopologyStrategy` does with racks). No
-//! domain gets a replica more than another that could have taken it.
+//! With failure domains, the clockwise walk skips members whose domain already has a replica and
+//! returns to them once every domain has one, as Cassandra's `NetworkTopologyStrategy` does with
+//! racks. Replicas are thus spread as evenly as the domains' sizes allow.
 //!
-//! The hash is part of the format: all nodes, all builds and all machines must place alike, so it
-//! is fixed here and not taken from std (whose hasher is drawn per process).
+//! The hash function is part of the format, because all nodes, builds and machines must agree on
+//! placement. It is defined here because std's hasher is seeded per process.
 
 use crate::members::{Members, NodeIndex, Text};
 
-/// Points per member if the user says nothing. The share of a member varies by about
-/// `1/sqrt(vnodes)`: 6 % at 256, so that the bound of 1.3 times the fair share is five standard
-/// deviations away. At 64 it would be two.
+/// Default number of virtual nodes per member. A member's share varies by about `1/sqrt(vnodes)`,
+/// or 6 % at 256. The bound of 1.3 times the fair share is then five standard deviations away; at
+/// 64 it would be two.
 pub const VNODES_DEFAULT: u16 = 256;
 
-/// The ring of one cluster. Equal members and equal `vnodes` give equal rings.
+/// The consistent hash ring of a cluster, determined by its members and `vnodes`.
 #[derive(Clone, Debug)]
 pub struct Ring {
-    /// (point, owner), ascending; two equal points are ordered by their owner.
+    /// Pairs of ring position and owner, in ascending order; ties are broken by owner.
     points: Vec<(u64, NodeIndex)>,
     members: usize,
-    /// The failure domain of each member, as a number; empty: no two are told apart.
+    /// Failure domain number of each member; empty if no domains are configured.
     domains: Vec<usize>,
 }
 
 impl Ring {
-    /// Places every member at `vnodes` points, at least one.
+    /// Builds a ring with `vnodes` points per member, and at least one.
     pub fn new(members: &Members, vnodes: u16) -> Ring {
         let mut points = Vec::with_capacity(members.count() * usize::from(vnodes.max(1)));
         for index in members.indices() {
@@ -46,11 +45,10 @@ impl Ring {
         Ring { points, members: members.count(), domains: Vec::new() }
     }
 
-    /// The same ring, for members in failure domains: the name of each one's, in the order of the
-    /// members. An empty list tells none apart.
+    /// Assigns a failure domain to each member, in member order. An empty list means no domains.
     ///
     /// # Panics
-    /// If there are not as many names as members.
+    /// Panics if `domains` is not empty and its length differs from the number of members.
     #[must_use]
     pub fn spread_over(self, domains: &[Text]) -> Ring {
         assert!(
@@ -63,8 +61,8 @@ impl Ring {
         Ring { domains: domains.iter().map(number).collect(), ..self }
     }
 
-    /// The first `n` distinct members clockwise from the key, in ring order; all members if `n` is
-    /// larger. Of members in failure domains, the first of each domain come first.
+    /// Returns the first `n` distinct members clockwise from `key`, or all members if there are
+    /// fewer. With failure domains, the first member of each domain takes precedence.
     pub fn homes(&self, key: &str, n: usize) -> Vec<NodeIndex> {
         let wanted = n.min(self.members);
         let mut homes = Vec::with_capacity(wanted);
@@ -82,7 +80,7 @@ impl Ring {
                 passed_over.push(owner);
             }
         }
-        // Every domain has one. With each turn every domain that has members left gets one more.
+        // Every domain has a replica. Each pass adds one more to each domain with members left.
         for held in 1..=wanted {
             passed_over.retain(|owner| {
                 let is_due = homes.len() < wanted && self.held(*owner, &homes) == held;
@@ -95,14 +93,14 @@ impl Ring {
         homes
     }
 
-    /// The owners of the points from the key on, once around.
+    /// Iterates over the owners of all points, clockwise from the key's position.
     fn clockwise(&self, key: &str) -> impl Iterator<Item = NodeIndex> + '_ {
         let start = self.points.partition_point(|(point, _)| *point < stable_hash(key.as_bytes()));
         let (before, behind) = self.points.split_at(start);
         behind.iter().chain(before).map(|(_, owner)| *owner)
     }
 
-    /// How many of these are in a member's domain; 0 where none are told apart.
+    /// Counts the `homes` in the same failure domain as `member`; 0 if there are no domains.
     fn held(&self, member: NodeIndex, homes: &[NodeIndex]) -> usize {
         let domain = |member: &NodeIndex| self.domains.get(usize::from(member.0));
         let own = domain(&member);
@@ -110,9 +108,8 @@ impl Ring {
     }
 }
 
-/// FNV-1a with 64 bits, then the finaliser of MurmurHash3. FNV alone leaves the high bits of short,
-/// similar names nearly equal, and the ring is ordered by the high bits; the finaliser spreads
-/// every input bit over all of them.
+/// Hashes with 64-bit FNV-1a followed by the MurmurHash3 finaliser. FNV alone leaves the high bits
+/// of short, similar names nearly equal, and those bits order the ring.
 pub fn stable_hash(bytes: &[u8]) -> u64 {
     let fnv = bytes.iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)
@@ -137,8 +134,7 @@ mod tests {
         Members::new(names.iter().map(String::as_str)).unwrap()
     }
 
-    /// How many (key, home) pairs of `after` are new against `before`, and how many pairs there
-    /// are.
+    /// Counts the (key, replica) pairs that exist with the members `after` but not with `before`.
     fn moved(before: &[String], after: &[String], n: usize) -> usize {
         let (old, new) = (members(before), members(after));
         let (old_ring, new_ring) =
@@ -209,14 +205,14 @@ mod tests {
         }
     }
 
-    /// Names of domains for members, by their numbers.
+    /// Returns a rack name for each domain number.
     fn domains(numbers: &[usize]) -> Vec<Text> {
         numbers.iter().map(|number| format!("rack{number}").into()).collect()
     }
 
     #[test]
     fn replicas_are_in_as_many_domains_as_there_are_and_as_evenly_as_can_be() {
-        // Every way to put six members into up to four domains, by counting.
+        // Enumerate every assignment of six members to at most four domains.
         for layout in 0..4usize.pow(6) {
             let numbers: Vec<usize> =
                 (0..6).map(|member| layout / 4usize.pow(member) % 4).collect();

@@ -1,76 +1,75 @@
-//! Health as the application sees it, not as a TCP connect would: has it recovered, how deep are
-//! its queues, how slow is its disk.
+//! Defines a node's status report. It shows application-level health, which a TCP connect cannot:
+//! recovery, queue depth and disk latency.
 
 use serde::{Deserialize, Serialize};
 
 use crate::members::Text;
 
-/// A node's answer to `status`.
+/// A node's response to a `status` request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
-    /// The log is replayed, the incarnation durable, and requests are served.
+    /// True once the log is replayed, the incarnation is durable and requests are served.
     pub ready: bool,
     /// Name of the node.
     pub node: Text,
-    /// Which life of the node, from 1.
+    /// The node's incarnation, from 1.
     pub incarnation: u64,
-    /// Operations that were accepted and are not answered.
+    /// Number of accepted operations that are not yet answered.
     pub queue_depth: u64,
-    /// The most there ever were in this life.
+    /// Peak queue depth in this incarnation.
     pub queue_depth_max: u64,
-    /// How long the last fsync of the log took, in us; 0 before the first.
+    /// Duration of the latest log fsync; 0 before the first.
     pub last_fsync_us: u64,
-    /// How long the slowest took, in us.
+    /// Duration of the slowest log fsync.
     pub slowest_fsync_us: u64,
-    /// How many fsyncs of the log returned.
+    /// Number of completed log fsyncs.
     pub fsyncs: u64,
-    /// Keys held durably.
+    /// Number of keys stored durably.
     pub keys: u64,
-    /// Other members with a working link.
+    /// Number of other members with a working link.
     pub peers_connected: u64,
-    /// Time since the node serves, in ms.
+    /// Time since the node began to serve.
     pub uptime_ms: u64,
-    /// What the node's wall clock shows as it answers, in ns since 1970.
+    /// The node's wall-clock time when it responds, in ns since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wall_ns: Option<u64>,
-    /// The node's latest Lamport stamp.
+    /// The node's latest Lamport timestamp.
     pub lamport: u64,
-    /// In the quorum store: the failure domain that the node is in, if it was told.
+    /// The node's failure domain, if configured (quorum store only).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub domain: Option<Text>,
-    /// In the Raft store: where the node stands in its cluster.
+    /// The node's Raft state (Raft store only).
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
     pub standing: Option<Standing>,
 }
 
-/// Where a node of the Raft store stands.
+/// The Raft part of a status report: role, term, log indexes and configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Standing {
-    /// The id of the member that this node is.
+    /// This node's member ID.
     pub member: Text,
     /// `follower`, `pre-candidate`, `candidate`, `leader` or `learner`.
     pub role: Text,
     /// The current term.
     pub term: u64,
-    /// The node that leads this term, as far as this one knows.
+    /// The leader of the current term, if known.
     pub leader: Option<Text>,
     /// The commit index.
     pub commit: u64,
-    /// The last entry that the state machine holds.
+    /// Index of the last entry applied to the state machine.
     pub applied: u64,
-    /// The last entry of the log.
+    /// Index of the last log entry.
     pub last: u64,
-    /// Its term; 0 if there is none.
+    /// Term of the last log entry; 0 if there is none.
     #[serde(default)]
     pub last_term: u64,
-    /// The last entry of the newest snapshot.
+    /// Index of the last entry that the latest snapshot covers.
     pub snapshot: u64,
-    /// Members that vote in the newest configuration.
+    /// Voting members in the latest configuration.
     pub voters: Vec<Text>,
-    /// Members that only receive.
+    /// Non-voting members, which only receive entries.
     pub learners: Vec<Text>,
-    /// Whether that configuration may still be taken back or is on the way to another one: it is
-    /// joint, or not committed.
+    /// Whether the latest configuration is joint or uncommitted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub changing: bool,
 }

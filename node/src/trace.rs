@@ -1,10 +1,9 @@
-//! The event trace: what this node did, one JSON object per line, for a judge that looks from
-//! outside.
+//! Writes a node's event trace, one JSON object per line, for an external checker.
 //!
-//! **The order is the point.** A line is handed to the kernel before any message, reply or
-//! acknowledgement that depends on the event leaves the node: a SIGKILL between the two would else
-//! leave effects without a cause, and the judge would raise a false alarm. A line is not fsynced:
-//! the kernel keeps it when the process dies, and a trace describes processes, not disks.
+//! **Ordering matters.** A line reaches the kernel before the node sends any message, reply or
+//! acknowledgement that depends on the event. Otherwise a SIGKILL between the two would leave an
+//! effect without its cause, and the checker would report a false positive. Lines are not fsynced:
+//! the kernel keeps them when the process dies, and a trace describes processes, not disks.
 
 mod raft;
 
@@ -18,11 +17,10 @@ use crate::members::Text;
 use crate::vector::Vector;
 use crate::version::Version;
 
-/// Values up to this many bytes stand in the trace as they are; of longer ones only a checksum
-/// does.
+/// Longest value that is traced verbatim. Longer values are traced as a checksum.
 const VALUE_ID_BYTES_MAX: usize = 64;
 
-/// What happened. `op` is `<node>/<incarnation>/<number>`.
+/// An event in a node's trace. Each `op` field has the form `<node>/<incarnation>/<number>`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum TraceEvent {
@@ -30,129 +28,125 @@ pub enum TraceEvent {
     Start {
         /// Replicas per key.
         n: usize,
-        /// Replies a get waits for.
+        /// Number of replies that a get waits for.
         r: usize,
-        /// Durable acknowledgements a put waits for.
+        /// Number of durable acknowledgements that a put waits for.
         w: usize,
-        /// Whether gets write back what they are about to return.
+        /// Whether a get writes back the value it is about to return.
         write_back: bool,
         /// The version scheme: `quorum`, `wall-clock`, `coordinator-local`, `hlc` or `vector`.
         versions: &'static str,
-        /// When tombstones go: `safe`, `grace` or `never`.
+        /// The tombstone removal policy: `safe`, `grace` or `never`.
         reaping: &'static str,
-        /// The longest time between two comparisons of a pair of replicas, in ms; 0 if there are
-        /// none.
+        /// Maximum time between anti-entropy rounds for a pair of replicas; 0 if disabled.
         anti_entropy_ms: u64,
         /// All members, sorted.
         members: Vec<Text>,
-        /// The time namespace's shift of the monotonic clock, in ns: subtract it from every
-        /// `mono_ns`.
+        /// The time namespace's monotonic clock offset. Subtract it from every `mono_ns`.
         mono_offset_ns: i64,
     },
-    /// The coordinator gave a version to a value; no replica was told yet.
+    /// The coordinator assigned a version to a value, before contacting any replica with it.
     Assign {
-        /// The operation.
+        /// The operation ID.
         op: Text,
-        /// The key.
+        /// The key being written.
         key: Text,
-        /// The version.
+        /// The assigned version.
         version: Version,
-        /// See [`value_id`].
+        /// Identifies the value; see [`value_id`].
         value_id: Text,
-        /// What the write has seen, itself included, in the scheme `vector`: it replaces exactly
-        /// that.
+        /// In the `vector` scheme, the writes that this write supersedes, plus itself.
         #[serde(skip_serializing_if = "Vector::is_empty")]
         vector: Vector,
-        /// When the request arrived at this node, on its monotonic clock.
+        /// Arrival time of the request, on this node's monotonic clock.
         #[serde(skip_serializing_if = "Option::is_none")]
         begun_ns: Option<u64>,
     },
-    /// A replica holds a version durably and shows it from now on.
+    /// A replica stored a version durably and serves it from now on.
     Put {
-        /// The key.
+        /// The stored key.
         key: Text,
-        /// The version.
+        /// The stored version.
         version: Version,
-        /// See [`value_id`].
+        /// Identifies the value; see [`value_id`].
         value_id: Text,
-        /// Always true: written after the fsync returned.
+        /// Always true, because the event is written after the fsync returns.
         durable: bool,
-        /// True for what a restarted replica found in its log. Its former life may have died
-        /// between the fsync and the line.
+        /// True if a restarted replica found the version in its log. The previous incarnation may
+        /// have died between the fsync and the trace line.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         replayed: bool,
-        /// As in `Assign`.
+        /// The write's version vector, as in `Assign`.
         #[serde(skip_serializing_if = "Vector::is_empty")]
         vector: Vector,
     },
-    /// A replica let a tombstone go, durably: it holds nothing of the key.
+    /// A replica durably removed a tombstone and stores nothing for the key.
     Reap {
-        /// The key.
+        /// The deleted key.
         key: Text,
         /// The tombstone's version.
         version: Version,
-        /// True for what a restarted replica found in its log, as with `Put`; it stands before what
-        /// was put since.
+        /// True if a restarted replica found the removal in its log. The event precedes later puts.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         replayed: bool,
     },
-    /// A coordinator keeps a version durably for a home replica that did not acknowledge it. This
-    /// is no copy that a get could find.
+    /// A coordinator durably stored a hint for a home replica that did not acknowledge a write.
+    /// Gets cannot read hints.
     HintStore {
-        /// The home replica.
+        /// The home replica that the hint is for.
         to: Text,
-        /// The key.
+        /// The key of the hinted write.
         key: Text,
-        /// The version.
+        /// The version of the hinted write.
         version: Version,
     },
-    /// A coordinator sends what it kept.
+    /// A coordinator sends stored hints to their home replica (hinted handoff).
     HintSend {
-        /// The home replica.
+        /// The receiving home replica.
         to: Text,
-        /// The key.
+        /// The key of the hinted writes.
         key: Text,
-        /// The newest version of what is sent.
+        /// The newest version sent.
         version: Version,
     },
-    /// Anti-entropy: another home replica has made durable what it lacked of a key.
+    /// Anti-entropy repaired a key: another home replica durably stored the versions it lacked.
     Repair {
-        /// The home replica.
+        /// The repaired replica.
         to: Text,
-        /// The key.
+        /// The repaired key.
         key: Text,
-        /// The newest version of what it lacked.
+        /// The newest version that the replica lacked.
         version: Version,
     },
-    /// The replies a get decided by.
+    /// A get collected its read quorum.
     Get {
-        /// The operation.
+        /// The operation ID.
         op: Text,
-        /// The key.
+        /// The key being read.
         key: Text,
         /// R replies, in order of arrival.
         replies: Vec<ReplySeen>,
     },
-    /// Whether a get has to write back the newest version first.
+    /// A get decided whether to write back the newest version before it returns.
     WriteBack {
-        /// The operation.
+        /// The operation ID.
         op: Text,
-        /// The key.
+        /// The key being read.
         key: Text,
         /// The newest version among the replies.
         version: Version,
-        /// True if too few replies carried it.
+        /// True if too few replies carried that version.
         needed: bool,
-        /// How many replies carried it.
+        /// Number of replies that carried that version.
         holders: usize,
     },
-    /// An operation is answered.
+    /// The coordinator answers an operation.
     Done {
-        /// The operation.
+        /// The operation ID.
         op: Text,
         /// `put`, `delete` or `get`.
         f: &'static str,
-        /// The key.
+        /// The operation's key.
         key: Text,
         /// `ok`, `failed` or `unknown`.
         outcome: &'static str,
@@ -161,25 +155,25 @@ pub enum TraceEvent {
         /// Replicas known to hold that version, or a newer one, durably.
         acks: Vec<Text>,
     },
-    /// What happened at a Raft node. It prints its own kind.
+    /// An event of a Raft node, which serialises its own `kind` tag.
     #[serde(untagged)]
     Raft(RaftEvent),
 }
 
-/// One reply that a get used.
+/// One replica's reply in the read quorum of a get.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
 pub struct ReplySeen {
-    /// Which replica.
+    /// The replica's name.
     pub node: Text,
-    /// The newest version it showed; `None` for a key of which it holds nothing.
+    /// The replica's newest version; `None` if it stores nothing for the key.
     pub version: Option<Version>,
-    /// The others, in the scheme `vector`.
+    /// The replica's other concurrent versions, in the `vector` scheme.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub siblings: Vec<Version>,
 }
 
-/// A short name for a value: the value itself up to 64 bytes, else `crc32:` and eight hex digits;
-/// `(deleted)` for a tombstone.
+/// Returns a short identifier for a value: the value itself up to 64 bytes, otherwise `crc32:` and
+/// eight hex digits. A tombstone is `(deleted)`.
 pub fn value_id(value: Option<&Text>) -> Text {
     let Some(value) = value else { return "(deleted)".into() };
     if value.len() <= VALUE_ID_BYTES_MAX {
@@ -199,7 +193,7 @@ struct Line<'a> {
     event: &'a TraceEvent,
 }
 
-/// Numbers, stamps and collects lines, and hands them over in one write per batch.
+/// A trace writer that numbers, timestamps and buffers lines, and writes each batch at once.
 #[derive(Debug)]
 pub struct Tracer<W> {
     node: Text,
@@ -210,12 +204,13 @@ pub struct Tracer<W> {
 }
 
 impl<W: Write> Tracer<W> {
-    /// A tracer of one life of a node. `to` must not buffer: a `File` opened for appending.
+    /// Creates a writer for one incarnation. `out` must be unbuffered, such as a `File` in append
+    /// mode.
     pub fn new(node: Text, incarnation: u64, to: W) -> Tracer<W> {
         Tracer { node, incarnation, next_seq: 0, lines: Vec::new(), to }
     }
 
-    /// Adds a line. It is only on its way once [`Tracer::flush`] returned.
+    /// Buffers a line until the next [`Tracer::flush`].
     pub fn record(&mut self, mono_ns: u64, lamport: u64, event: &TraceEvent) {
         let line = Line {
             node: &self.node,
@@ -231,11 +226,11 @@ impl<W: Write> Tracer<W> {
         self.lines.push(b'\n');
     }
 
-    /// Hands all lines to the kernel: one write(2), more only if the kernel takes it in parts.
+    /// Writes all buffered lines with one write(2), or more after a short write.
     ///
     /// # Errors
-    /// What the write failed with. The node must end then: nothing that depends on these lines may
-    /// leave it.
+    /// Returns the write error. The node must then exit without sending anything that depends on
+    /// these lines.
     pub fn flush(&mut self) -> io::Result<()> {
         if !self.lines.is_empty() {
             self.to.write_all(&self.lines)?;
@@ -263,7 +258,8 @@ mod tests {
         String::from_utf8(bytes).unwrap()
     }
 
-    /// The harness reads the same file in its own tests: it holds writer and reader together.
+    /// The harness's tests read the same golden file, which keeps the writer and the reader in
+    /// sync.
     #[test]
     fn prints_every_kind_as_in_the_golden_file() {
         let (op, key): (Text, Text) = ("n1/2/3".into(), "k1".into());

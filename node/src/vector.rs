@@ -1,13 +1,13 @@
-//! Version vectors: which write has seen which.
+//! Implements version vectors, which track causality between writes.
 //!
-//! A vector counts, for each actor, how many of its writes are known (Parker et al., IEEE TSE
-//! 1983). A write that counts at least as much as another for every actor happened after it, and
-//! replaces it; two writes of which neither does are concurrent, and both are kept. Lamport's clock
-//! cannot tell the two cases apart (Lamport 1978).
+//! A vector counts the known writes of each actor (Parker et al., IEEE TSE 1983). A write whose
+//! vector dominates another's happened after that write and replaces it. If neither dominates, the
+//! writes are concurrent and both are kept. Lamport clocks cannot distinguish the two cases
+//! (Lamport 1978).
 //!
-//! An actor is one life of one coordinator: its counts begin anew with each life, and a life never
-//! comes back, so no count is used twice (`crate::incarnation`). Actors are never pruned: a vector
-//! without one of them would make a write that was replaced look concurrent again
+//! An actor is one incarnation of a coordinator. Counts restart with each incarnation, and
+//! incarnations never repeat, so no count is reused (`crate::incarnation`). Actors are never
+//! pruned, because pruning would make a superseded write look concurrent again
 //! (basho/riak_core#613).
 
 use std::collections::BTreeMap;
@@ -17,37 +17,37 @@ use serde::{Deserialize, Serialize};
 use crate::members::Text;
 use crate::version::Version;
 
-/// Counts of writes by actor. On the wire: `[["n1",incarnation,count],…]`, ordered. Empty in
-/// schemes that order all writes of a key.
+/// Write counts by actor, serialised in order as `[["n1",incarnation,count],…]`. Empty in version
+/// schemes that totally order the writes of a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(from = "Vec<(Text, u64, u64)>", into = "Vec<(Text, u64, u64)>")]
 pub struct Vector(BTreeMap<(Text, u64), u64>);
 
 impl Vector {
-    /// True if nothing is counted.
+    /// Returns whether the vector has no actors.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// How many actors are counted.
+    /// Returns the number of actors (coordinator incarnations) in the vector.
     pub fn actor_count(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether everything that `other` counts is counted here, too.
+    /// Returns whether this vector dominates or equals `other`.
     pub fn covers(&self, other: &Vector) -> bool {
         other.0.iter().all(|(actor, count)| self.0.get(actor).is_some_and(|mine| mine >= count))
     }
 
-    /// Counts what `other` counts, too.
+    /// Merges `other` into this vector by taking the maximum count of each actor.
     pub fn join(&mut self, other: &Vector) {
         for (actor, count) in &other.0 {
             self.count(actor.clone(), *count);
         }
     }
 
-    /// Counts the write with this version: its coordinator's life is the actor, its sequence there
-    /// the count.
+    /// Adds a write. The actor is the version's node and incarnation; the count is its sequence
+    /// number.
     pub fn include(&mut self, version: &Version) {
         self.count((version.node.clone(), version.incarnation), version.sequence);
     }

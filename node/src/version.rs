@@ -1,10 +1,10 @@
-//! Versions: what orders two values of one key.
+//! Defines the versions that order the values of a key.
 //!
-//! A version is (counter, node, incarnation, sequence), compared in that order, the node by its
-//! name's bytes. The counter carries the order in time (Lynch and Shvartsman 1997, multi-writer
-//! ABD); the rest makes the version unique: no other node uses this name, no other life of the node
-//! this incarnation (it is durable before the node serves), and within one life the sequence is
-//! used once.
+//! A version is the tuple (counter, node, incarnation, sequence), compared lexicographically, with
+//! node names compared bytewise. The counter provides the order in time (Lynch and Shvartsman 1997,
+//! multi-writer ABD). The other fields make the version unique: node names are distinct, each
+//! incarnation number is durable before the node serves, and an incarnation uses each sequence
+//! number once.
 
 use std::fmt;
 
@@ -19,11 +19,11 @@ pub struct Version {
     /// Larger than every counter the coordinator saw in a majority (scheme `quorum`), its wall
     /// clock in ns (`wall-clock`), or its own count (`coordinator-local`).
     pub counter: u64,
-    /// Name of the coordinator that made the version.
+    /// Name of the coordinator that assigned the version.
     pub node: Text,
-    /// Which life of that coordinator, from 1.
+    /// The coordinator's incarnation, from 1.
     pub incarnation: u64,
-    /// Which version of that life, from 1.
+    /// Sequence number within that incarnation, from 1.
     pub sequence: u64,
 }
 

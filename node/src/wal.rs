@@ -1,14 +1,14 @@
-//! The write-ahead log: what a node must still know after a crash.
+//! Implements the write-ahead log, which holds the state that a node must recover after a crash.
 //!
-//! One file of batches. A batch is one group commit under one checksum, and the next one is written
-//! only after the fsync of the one before returned. So at most the last batch can be torn by a
-//! crash, and nothing in a torn batch was ever acknowledged: it is cut off. Anything else that is
-//! broken is damage to data that somebody relies on, and the node refuses to start.
+//! The log is one file of batches. Each batch is a group commit with one checksum, and is written
+//! only after the previous batch's fsync returned. A crash can therefore tear only the last batch.
+//! Nothing in that batch was acknowledged, so recovery truncates it. Any other corruption affects
+//! acknowledged data, and the node refuses to start.
 //!
-//! A failed write or fsync is final: the kernel may have dropped the pages, and a second fsync
-//! would report success without them (Rebello et al., USENIX ATC 2020). A log is compacted by being
-//! replaced as a whole, under another name first: whatever happens, the old file stands there or
-//! the new one, never a mixture. The quorum store never asks for it.
+//! A failed write or fsync is fatal: the kernel may have dropped the dirty pages, and a second
+//! fsync would report success without them (Rebello et al., USENIX ATC 2020). Compaction writes a
+//! new file and renames it over the log, so a crash leaves either the old file or the new one. The
+//! quorum store never compacts.
 
 mod batch;
 mod recovery;
@@ -21,27 +21,28 @@ pub use storage::{FileStorage, Storage};
 use std::io;
 use std::path::Path;
 
-/// Name of the log in a node's data folder.
+/// File name of the log in a node's data directory.
 pub const FILE: &str = "wal";
 
-/// From this many bytes on a replaced log begins its next batch: far below what a reader believes.
+/// Size at which a rewritten log starts a new batch; far below the reader's size limit.
 const REPLACED_BATCH_BYTES: usize = 8 << 20;
 
-/// A recovered log, ready for more.
+/// A recovered write-ahead log, open for appending.
 #[derive(Debug)]
 pub struct Wal<S> {
     storage: S,
-    /// Sequence of the next batch, from 1.
+    /// Sequence number of the next batch, from 1.
     next_sequence: u64,
     failed: bool,
 }
 
 impl<S: Storage> Wal<S> {
-    /// Reads the whole log, gives every record to `load` in order, cuts a torn last batch, and
-    /// returns the log ready for appending. `path` is only for messages.
+    /// Passes every record to `load` in order, truncates a torn last batch, and returns the log
+    /// ready for appending. `path` is used only in error messages.
     ///
     /// # Errors
-    /// [`WalError`]: the disk failed, or the log is damaged before its last batch (with the offset), or `load` refused a record.
+    /// Returns [`WalError`] if I/O fails, a batch before the last is corrupt, or `load` rejects a
+    /// record.
     pub fn recover(
         storage: S,
         path: &Path,
@@ -52,11 +53,11 @@ impl<S: Storage> Wal<S> {
         Ok((Wal { storage, next_sequence: recovered.batches + 1, failed: false }, recovered))
     }
 
-    /// Writes a batch and waits until it is durable. Does nothing for an empty one.
+    /// Writes a batch and waits until it is durable. Does nothing if the batch is empty.
     ///
     /// # Errors
-    /// What the write or the fsync failed with. The log takes nothing more after that: the process
-    /// has to end.
+    /// Returns the write or fsync error. The log then rejects all writes, and the process must
+    /// exit.
     pub fn commit(&mut self, batch: &mut Batch) -> io::Result<()> {
         if self.failed {
             return Err(io::Error::other(
@@ -73,11 +74,10 @@ impl<S: Storage> Wal<S> {
         outcome
     }
 
-    /// Replaces the whole log by these records, atomically and durably. Its batches count from 1
-    /// again.
+    /// Replaces the whole log with `records`, atomically and durably. Batch numbers restart at 1.
     ///
     /// # Errors
-    /// What any step failed with. The log takes nothing more after that: the process has to end.
+    /// Returns the I/O error. The log then rejects all writes, and the process must exit.
     pub fn replace(&mut self, records: &[Vec<u8>]) -> io::Result<()> {
         if self.failed {
             return Err(io::Error::other(

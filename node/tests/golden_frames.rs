@@ -1,6 +1,5 @@
-//! The wire format against frames that no code of this crate made: a Python program wrote the
-//! golden file from PROTOCOL.md. The harness reads the same file in its own tests, so both ends
-//! cannot drift together.
+//! Tests the wire format against golden frames that a Python program generated from PROTOCOL.md.
+//! The harness's tests read the same file, so the two implementations cannot drift together.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
@@ -26,7 +25,7 @@ fn bytes(hex: &str) -> Vec<u8> {
         .collect()
 }
 
-/// Reads a payload as a `T` and prints it again.
+/// Parses a payload as a `T` and encodes it as a frame again.
 fn reprinted<T: DeserializeOwned + Serialize>(payload: &[u8]) -> Vec<u8> {
     let message: T = serde_json::from_slice(payload).unwrap();
     let mut frame = Vec::new();

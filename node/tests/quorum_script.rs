@@ -1,6 +1,5 @@
-//! The quorum core by hand: one core, and a test that plays its peers. Each test is a short script
-//! of messages with the decision that must follow. What no script thinks of is left to
-//! the simulator in `harness/src/sim`.
+//! Tests one quorum core with scripted peers. Each test sends a few messages and checks the core's
+//! decision. The simulator in `harness/src/sim` covers the interleavings that no script does.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
@@ -15,11 +14,11 @@ use squall_node::version::Version;
 const CLIENT: ClientRef = ClientRef { connection: 1, request: 7 };
 const MS: u64 = 1_000_000;
 
-/// Nothing happens but what a client asked for.
+/// Disables all background work, so that the core only serves client requests.
 const NO_UPKEEP: Upkeep =
     Upkeep { anti_entropy_ms: 0, hints: false, reaping: Reaping::Never, reap_after_ms: 0 };
 
-/// A core as node n1 of a cluster in which every node is home of every key, and what it let out.
+/// A core under test and its recorded output. It is node n1, and every node replicates every key.
 struct Script {
     core: QuorumCore,
     now_ms: u64,
@@ -54,7 +53,7 @@ impl Script {
         Script { core: QuorumCore::new(config, 1), now_ms: 0, appended: 0, traces: Vec::new() }
     }
 
-    /// One step: what was sent to peers, and the reply if there was one.
+    /// Steps the core and returns its messages to peers and its reply to the client, if any.
     fn step(&mut self, event: Event<QuorumMessage>) -> (Sent, Option<Outcome>) {
         let mut effects = Vec::new();
         let mono_ns = self.now_ms * MS;
@@ -92,7 +91,7 @@ impl Script {
         self.step(Event::Message { from: NodeIndex(from), message })
     }
 
-    /// A peer tells what it holds: a counter, or nothing.
+    /// Delivers a peer's read reply with this version counter, or with no value.
     fn holds(&mut self, from: u16, op: u64, counter: Option<u64>) -> (Sent, Option<Outcome>) {
         self.message(from, read_reply(op, counter.map(version), counter.map(value)))
     }
@@ -141,7 +140,7 @@ fn mine(counter: u64, sequence: u64) -> Version {
     Version { counter, node: "n1".into(), incarnation: 1, sequence }
 }
 
-/// The writes among what was sent, by receiver.
+/// Returns the receiver and version of each write in `sent`, sorted by receiver.
 fn writes(sent: &Sent) -> Vec<(u16, Version)> {
     let version = |message: &QuorumMessage| match message {
         QuorumMessage::Write { version, .. } => Some(version.clone()),
@@ -278,13 +277,13 @@ fn a_get_of_a_key_never_written_needs_no_write_back() {
 fn a_get_that_meets_enough_holders_returns_at_once() {
     let mut script = Script::new(3, 2, 2);
     script.get();
-    // The own replica holds nothing, so the first peer's reply is the second of two, and one holder
-    // of two is too few.
+    // The peer's reply completes the read quorum, but the local replica has no value, so only one
+    // of the two holds the version and a write-back is needed.
     let (sent, reply) = script.holds(1, 1, Some(8));
     assert_eq!((writes(&sent), reply), (vec![(2, version(8))], None));
     let outcome = script.acknowledges(2, 1).1;
     assert_eq!(outcome, Some(Outcome::Value { value: Some(value(8)), version: Some(version(8)) }));
-    // Now the own disk has it too, and the next get needs nobody to be told.
+    // Once the local replica has the version too, the next get needs no write-back.
     script.disk_done();
     script.get();
     assert!(
@@ -306,8 +305,8 @@ fn a_write_back_is_acknowledged_durably_before_the_reply() {
 
 #[test]
 fn two_holders_of_four_replies_are_too_few_among_five_replicas() {
-    // N - R + 1 would be 2; but the version read of a later put asks 3 of 5 and could miss both
-    // holders.
+    // N - R + 1 is 2, but the version query of a later put reaches only 3 of 5 replicas and could
+    // miss both holders.
     let mut script = Script::new(5, 4, 3);
     script.get();
     script.holds(1, 1, Some(8));

@@ -1,5 +1,5 @@
-//! The reaping of a tombstone by hand: one core, which is the first home replica, and a test that
-//! plays the other members. What no script thinks of is left to the simulator in `harness/src/sim`.
+//! Tests tombstone removal on one core, the key's first home replica, with scripted peers. The
+//! simulator in `harness/src/sim` covers the interleavings that no script does.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
@@ -13,7 +13,7 @@ use squall_node::version::Version;
 
 const MS: u64 = 1_000_000;
 
-/// Node n1 of three, home of a key of which it is the first replica.
+/// A core under test: node n1 of three, and the first home replica of `key`.
 struct Script {
     core: QuorumCore,
     key: Text,
@@ -25,7 +25,7 @@ struct Script {
 type Sent = Vec<(u16, QuorumMessage)>;
 
 impl Script {
-    /// With a tombstone that is durable at n1 and old enough.
+    /// Creates a core that durably stores a tombstone, which can be reaped after 10 ms.
     fn with_a_tombstone() -> Script {
         let config = QuorumConfig {
             members: Members::new(["n1", "n2", "n3"]).unwrap(),
@@ -122,7 +122,7 @@ impl Script {
         self.message(from, reply)
     }
 
-    /// Both other replicas hold the tombstone: the fences are asked for under this operation.
+    /// Has both other replicas acknowledge the tombstone, and returns the ID of the fence requests.
     fn held_by_all(&mut self) -> OpId {
         let op = written(&self.at(10));
         assert!(self.message(1, QuorumMessage::WriteReply { op }).is_empty());
@@ -140,7 +140,7 @@ fn version(counter: u64) -> Version {
     Version { counter, node: "n2".into(), incarnation: 1, sequence: counter }
 }
 
-/// The operation under which a tombstone was written to both others.
+/// Returns the ID of the operation that wrote the tombstone to both other replicas.
 fn written(sent: &Sent) -> OpId {
     match sent[..] {
         [
@@ -151,7 +151,7 @@ fn written(sent: &Sent) -> OpId {
     }
 }
 
-/// Who is asked for a fence.
+/// Returns the receivers of the `Fence` messages.
 fn fenced(sent: &Sent) -> Vec<u16> {
     let is_fence = |(to, message): &(u16, QuorumMessage)| {
         matches!(message, QuorumMessage::Fence { .. }).then_some(*to)
@@ -159,7 +159,7 @@ fn fenced(sent: &Sent) -> Vec<u16> {
     sent.iter().filter_map(is_fence).collect()
 }
 
-/// Who may reap.
+/// Returns the receivers of the `Reap` messages.
 fn reaping(sent: &Sent) -> Vec<u16> {
     let is_reap = |(to, message): &(u16, QuorumMessage)| {
         matches!(message, QuorumMessage::Reap { .. }).then_some(*to)

@@ -1,23 +1,23 @@
-//! Chance that can be asked out of order: a number for each (seed, concern, client, count).
+//! Provides random-access random numbers: one for each (seed, stream name, client, count).
 //!
-//! ChaCha8 (`rand_chacha` 0.10) by name, never `StdRng`: the documentation of `rand` warns that the
-//! latter may change. One key per concern, one ChaCha stream per client, one 64-bit word per count:
-//! a draw added to one concern moves nothing in another, and a client that skips counts draws what
-//! it would have drawn anyway.
+//! It uses ChaCha8 (`rand_chacha` 0.10) explicitly, because `rand` warns that `StdRng` may change.
+//! Each name has its own key, each client its own ChaCha stream and each count its own 64-bit word.
+//! An extra sample under one name therefore shifts no other, and skipping counts does not change
+//! later values.
 
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-/// One client's draws for one concern.
+/// A seekable random stream for one client and one purpose.
 #[derive(Debug, Clone)]
 pub(crate) struct Draws {
     rng: ChaCha8Rng,
-    /// The count whose word the generator gives next.
+    /// The count that the generator is positioned at.
     position: u64,
 }
 
 impl Draws {
-    /// The draws of `client` for `concern`, which is part of the key: at most 24 bytes of ASCII.
+    /// Creates the stream `name` for `client`. The name is part of the key: at most 24 ASCII bytes.
     pub(crate) fn new(seed: u64, concern: &str, client: u32) -> Draws {
         assert!(
             concern.len() <= 24,
@@ -31,10 +31,11 @@ impl Draws {
         Draws { rng, position: 0 }
     }
 
-    /// The number at `count`, uniform in `0..bound`. Cheap when counts come in order.
+    /// Returns the number at position `count`, uniform in `0..bound`. Sequential counts are
+    /// fastest.
     ///
-    /// Multiplies instead of rejecting, so that every count takes exactly one word; the bias,
-    /// `bound` in 2^64, is below any measurement.
+    /// Uses multiplication instead of rejection sampling, so each count consumes exactly one word.
+    /// The bias of `bound` in 2^64 is negligible.
     pub(crate) fn below(&mut self, count: u64, bound: u64) -> u64 {
         if count != self.position {
             // Two 32-bit words for each count.

@@ -1,7 +1,7 @@
-//! One operation, its three outcomes, and the interface through which a client asks a store.
+//! Defines a client operation, its three outcomes, and the trait through which a client performs
+//! it.
 //!
-//! Who consumes an interface owns it: implementations stand beside the way their database is
-//! started, in `harness/src/systems/`.
+//! The implementations are in `harness/src/systems/`, next to the code that starts each database.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -10,34 +10,34 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Longest kind and message of an [`ErrorNote`], in bytes. A node may send a megabyte with every
-/// refusal; a person reads a line.
+/// Length limit for the kind and the message of an [`ErrorNote`]. A node may send a megabyte with
+/// every error, but a reader needs only a line.
 const NOTE_BYTES_MAX: usize = 256;
 
-/// Longest [`Seen::Foreign`] value that is kept, in bytes.
+/// Length at which a [`Seen::Foreign`] value is truncated.
 const FOREIGN_BYTES_MAX: usize = 1024;
 
-/// What an operation does.
+/// The type of an operation (Jepsen's `:f`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Function {
-    /// Asks for the value of a register. Changes nothing.
+    /// Reads a register.
     Read,
     /// Sets the value of a register.
     Write,
-    /// Sets the value of a register if it holds an expected one.
+    /// Sets a register if it holds the expected value (compare-and-set).
     Cas,
     /// Adds one to a counter.
     Increment,
-    /// Asks for the value of a counter. Changes nothing.
+    /// Reads a counter.
     ReadCounter,
-    /// Puts an element into a set.
+    /// Adds an element to a set.
     AddElement,
-    /// Asks for all elements of a set. Changes nothing.
+    /// Reads all elements of a set.
     ReadSet,
 }
 
 impl Function {
-    /// All of them.
+    /// All functions, in declaration order.
     pub const ALL: [Function; 7] = [
         Function::Read,
         Function::Write,
@@ -48,7 +48,7 @@ impl Function {
         Function::ReadSet,
     ];
 
-    /// The word that stands in the history; the model gives it its meaning.
+    /// Returns the name used in the history, which the model interprets.
     pub fn name(self) -> &'static str {
         match self {
             Function::Read | Function::ReadCounter | Function::ReadSet => "read",
@@ -58,7 +58,7 @@ impl Function {
         }
     }
 
-    /// Whether the store is the same afterwards, whatever the outcome was.
+    /// Returns whether the function leaves the store unchanged, whatever its outcome.
     pub fn changes_nothing(self) -> bool {
         match self {
             Function::Read | Function::ReadCounter | Function::ReadSet => true,
@@ -67,41 +67,40 @@ impl Function {
     }
 }
 
-/// What an operation brings along.
+/// The argument of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Argument {
-    /// A read brings nothing. A write of nothing is a delete.
+    /// No argument, as for a read. A write without an argument is a delete.
     None,
-    /// The value to write, the amount or the element to add.
+    /// The value to write, or the amount or element to add.
     Value(i64),
-    /// Of a compare-and-set: what must be there (`None`: nothing was ever written) and what comes
-    /// in its place.
+    /// The expected value (`None` if never written) and the new value of a compare-and-set.
     Pair(Option<i64>, i64),
 }
 
-/// One operation on one key. Cloning it copies no text.
+/// One operation on one key. Cloning is cheap, because the key is shared.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation {
-    /// What it does.
+    /// The type of the operation.
     pub f: Function,
-    /// The object acted on.
+    /// The key of the register, counter or set.
     pub key: Arc<str>,
-    /// What it brings along.
+    /// The operation's input value, if any.
     pub argument: Argument,
 }
 
 impl Operation {
-    /// A read of the register `key`.
+    /// Creates a read of the register `key`.
     pub fn read(key: impl Into<Arc<str>>) -> Operation {
         Operation::new(Function::Read, key, Argument::None)
     }
 
-    /// A write of `value` to the register `key`.
+    /// Creates a write of `value` to the register `key`.
     pub fn write(key: impl Into<Arc<str>>, value: i64) -> Operation {
         Operation::new(Function::Write, key, Argument::Value(value))
     }
 
-    /// Any operation.
+    /// Creates an operation without checking that `argument` suits `f`.
     pub fn new(f: Function, key: impl Into<Arc<str>>, argument: Argument) -> Operation {
         Operation { f, key: key.into(), argument }
     }
@@ -119,68 +118,66 @@ impl fmt::Display for Operation {
     }
 }
 
-/// How an operation ended. None of the three is an error of the harness.
+/// The outcome of an operation (Jepsen's `:ok`, `:fail` and `:info`). None is a harness error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// It happened.
+    /// The operation took effect.
     Ok(Seen),
-    /// It certainly did not happen and never will.
+    /// The operation did not take effect and never will.
     Failed(ErrorNote),
-    /// It may have happened, then or later.
+    /// The operation may have taken effect, or may do so later.
     Unknown(ErrorNote),
 }
 
-/// What a successful operation saw.
+/// The value that an operation observed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Seen {
-    /// A write sees nothing; a read sees nothing where no value was ever written.
+    /// No value: the result of a write, or of a read of an empty key.
     Nothing,
     /// A value that a client may have written, or the value of a counter.
     Number(i64),
-    /// The elements of a set, in the order in which the store gave them.
+    /// The elements of a set, in the order that the store returned them.
     List(Vec<i64>),
-    /// Something no client ever writes. It is kept as what was read, because a corrupted value is a
-    /// violation and no error.
+    /// A value that no client writes. It is recorded as read, because a corrupted value is a
+    /// violation, not an error.
     Foreign(String),
 }
 
 impl Seen {
-    /// What a store that holds values as decimal text gave back; `None` where it holds nothing.
+    /// Parses a value that a store keeps as decimal text. `None` means that the key is empty.
     pub fn from_text(text: Option<&str>) -> Seen {
         let Some(text) = text else { return Seen::Nothing };
         match text.parse::<i64>() {
-            // `+7` and `007` parse, but nobody wrote them.
+            // `+7` and `007` parse, but no client writes them.
             Ok(number) if number.to_string() == text => Seen::Number(number),
             _ => Seen::foreign(text),
         }
     }
 
-    /// Something that no client ever writes, cut to 1024 bytes.
+    /// Wraps a value that no client writes, truncated to 1024 bytes.
     pub fn foreign(text: &str) -> Seen {
         Seen::Foreign(cut(text, FOREIGN_BYTES_MAX).to_owned())
     }
 }
 
-/// Why an operation did not succeed.
+/// The reason why an operation did not succeed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ErrorNote {
-    /// A short word that can be counted: `timeout`, `no-quorum`, `unreachable`.
+    /// A short category for statistics, such as `timeout`, `no-quorum` or `unreachable`.
     pub kind: Cow<'static, str>,
-    /// For a person. Hostile: it may come from a node.
+    /// A human-readable description. Untrusted, because it may come from a node.
     pub message: String,
-    /// What a compare-and-set saw instead of what it expected: it is then a read, and the judge is
-    /// told so.
+    /// The value that a failed compare-and-set observed. The checker treats it as a read.
     pub seen: Option<Seen>,
-    /// Which node would have answered, as far as the asked one knows. Hostile, too.
+    /// The contacted node's hint at the current leader. Untrusted.
     pub leader: Option<String>,
 }
 
-/// The kind of failure of a compare-and-set that found something else; the judge knows it by this
-/// name.
+/// The error kind of a compare-and-set that found another value. The checker matches on this name.
 pub const MISMATCH: &str = "mismatch";
 
 impl ErrorNote {
-    /// A note of `kind`; both texts are cut to 256 bytes.
+    /// Creates an error, truncating `kind` and `message` to 256 bytes each.
     pub fn new(kind: impl Into<Cow<'static, str>>, message: impl Into<String>) -> ErrorNote {
         let mut kind = kind.into();
         if kind.len() > NOTE_BYTES_MAX {
@@ -191,7 +188,7 @@ impl ErrorNote {
         ErrorNote { kind, message, seen: None, leader: None }
     }
 
-    /// The failure of a compare-and-set that saw `seen`.
+    /// Creates the error of a compare-and-set that found the value `observed`.
     pub fn mismatch(seen: Seen) -> ErrorNote {
         ErrorNote { seen: Some(seen), ..ErrorNote::new(MISMATCH, "") }
     }
@@ -203,7 +200,7 @@ impl fmt::Display for ErrorNote {
     }
 }
 
-/// The longest prefix of `text` of at most `bytes` bytes that ends between two characters.
+/// Returns the longest prefix of at most `bytes_max` bytes that ends at a character boundary.
 fn cut(text: &str, bytes: usize) -> &str {
     let mut end = bytes.min(text.len());
     while !text.is_char_boundary(end) {
@@ -212,12 +209,12 @@ fn cut(text: &str, bytes: usize) -> &str {
     &text[..end]
 }
 
-/// An idempotency key: which of a client's operations this is. Two requests with the same number
-/// are the same operation, and a store with sessions does it once (Ongaro, "Consensus: Bridging
-/// Theory and Practice", 2014, section 6.3).
+/// An idempotency key. A client's requests with the same key are the same operation, which a store
+/// with sessions executes once (Ongaro, "Consensus: Bridging Theory and Practice", 2014, section
+/// 6.3).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stamp(
-    /// The operation's number among those of its client, from 1 on; never used for another one.
+    /// The operation's per-client sequence number, from 1; never reused for another operation.
     pub u64,
 );
 
@@ -226,17 +223,17 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A connection that issues operations one at a time.
 ///
-/// An operation is asked for in two steps, because only the second may be in the recorded interval:
-/// connecting and encoding would widen it, and a wider interval hides violations. A client never
-/// sends one request twice of itself: a write sent again writes its value twice. Whoever wants an
-/// operation tried again asks again, with the same [`Stamp`] if the store is to know it again.
+/// An operation has two phases, and only `perform` is timed in the history: connecting and encoding
+/// would widen the interval, which hides violations. A client never resends a request on its own,
+/// because a resent write takes effect twice. To retry, the caller repeats both phases, with the
+/// same [`Stamp`] if the store should deduplicate.
 ///
 /// Dropping a returned future abandons the operation; the runner then calls [`Client::abandon`].
 pub trait Client: Send {
-    /// Connects if need be and encodes the request, within `deadline`.
+    /// Connects if necessary and encodes the request, within `deadline`.
     ///
     /// # Errors
-    /// Definite: nothing was sent.
+    /// An error is a definite failure: nothing was sent.
     fn prepare<'a>(
         &'a mut self,
         operation: &'a Operation,
@@ -244,23 +241,23 @@ pub trait Client: Send {
         deadline: Duration,
     ) -> BoxFuture<'a, Result<(), ErrorNote>>;
 
-    /// Hands the prepared request to the socket and awaits its reply. The runner reads the clock
-    /// right before and right after.
+    /// Sends the prepared request and awaits its reply. The runner reads the clock immediately
+    /// before and after.
     ///
-    /// `Failed` is only for what certainly did not happen. A write of which one byte may have left
-    /// is `Unknown` until its reply says otherwise. A read may be left `Unknown`, too: the runner
-    /// knows that it changed nothing.
+    /// Return `Failed` only if the operation certainly had no effect. Once any byte of a write may
+    /// have been sent, the write is `Unknown` until a reply says otherwise. A read may be `Unknown`
+    /// too: the runner knows that it changed nothing.
     fn perform<'a>(
         &'a mut self,
         operation: &'a Operation,
         deadline: Duration,
     ) -> BoxFuture<'a, Outcome>;
 
-    /// The node it talks to now; asked between `prepare` and `perform`.
+    /// Returns the name of the connected node. Called between `prepare` and `perform`.
     fn node(&self) -> &str;
 
-    /// Drops the connection: after every unknown outcome, after every timeout, and when a dropped
-    /// future left it half-way. A late reply must never be taken for the next operation's.
+    /// Drops the connection, so that a late reply cannot be mistaken for the next operation's.
+    /// Called after an unknown outcome, a timeout or a dropped future.
     fn abandon(&mut self);
 }
 

@@ -1,4 +1,4 @@
-//! What every workload offers the runner: the next step of one client, and the reads at the end.
+//! Defines the generator trait, which yields one client's operations, and builds the final reads.
 
 use std::sync::Arc;
 
@@ -6,34 +6,34 @@ use crate::client::{Argument, Function, Operation, Outcome};
 
 /// One client's stream of operations.
 pub trait Generator: Send {
-    /// What the client does next. `now_ns` is the time since the load began; `last` is the outcome
-    /// of the operation that the previous step asked for, `None` after a wait and in the beginning.
+    /// Returns the client's next step. `now_ns` is the time since the workload started. `last` is
+    /// the outcome of the previous step's operation, or `None` at the start and after a wait.
     fn next(&mut self, now_ns: u64, last: Option<&Outcome>) -> Step;
 }
 
-/// What a client does next.
+/// The next action that a generator gives its client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// It asks the store.
+    /// Invoke this operation.
     Invoke(Operation),
-    /// It waits until this time, in nanoseconds since the load began, and asks the generator again.
+    /// Wait until this time, in ns since the workload started, then poll the generator again.
     WaitUntil(u64),
-    /// It has nothing left to do.
+    /// The client has no more operations.
     Done,
 }
 
-/// A read after the storm: of one key, at one node.
+/// A read of one key at one node after the fault phase.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FinalRead {
-    /// The node to ask.
+    /// The node to read from.
     pub node: String,
-    /// The read.
+    /// The read operation to invoke.
     pub operation: Operation,
 }
 
-/// Final reads, by `read`, of every key in `keys`, so that a lost write cannot hide by never being
-/// looked for, and at least one at every node in `nodes`, so that no replica goes unquestioned.
-/// Empty if either is.
+/// Builds final reads with the function `read`. Every key is read, so that no lost write goes
+/// unnoticed, and every node serves at least one read. Returns no reads if `keys` or `nodes` is
+/// empty.
 ///
 /// Source: docs/verdicts.md, "What a run must observe".
 pub fn final_reads(

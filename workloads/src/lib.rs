@@ -1,5 +1,5 @@
-//! What clients do: operation generators, final reads, which model applies, and the interface
-//! through which a client asks a store.
+//! Defines Squall's workloads: operation generators, final reads, the model for each workload, and
+//! the traits through which a client talks to a store.
 //!
 //! ```
 //! use squall_workloads::{Kind, Options, Workload};
@@ -11,13 +11,13 @@
 //! assert_eq!(workload.operation(3, 100), again.operation(3, 100));
 //! ```
 //!
-//! Main decision: a generator is a pure state machine. It is told the time and the last outcome and
-//! answers with an operation, a wait or the end, so that the runner, a test and a simulator drive
-//! it alike, and an operation is a function of (seed, client, count) alone. The decision not taken
-//! was Jepsen's one shared generator that hands operations to whichever client is free: there the
-//! order of arrival decides what is asked, and no run can be repeated.
+//! A generator is a pure state machine. Given the time and the last outcome, it returns an
+//! operation, a wait or the end, so the runner, tests and the simulator all drive it the same way.
+//! An operation is a function of (seed, client, count) alone. Jepsen instead shares one generator
+//! among whichever clients are free, so arrival order decides the operations and runs cannot be
+//! repeated.
 //!
-//! The crate knows no socket, process, fault, clock or runtime.
+//! The crate uses no sockets, processes, faults, clocks or async runtime.
 #![forbid(unsafe_code)]
 
 mod chance;

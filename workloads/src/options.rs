@@ -1,17 +1,18 @@
-//! How many clients work on how many keys, how fast, and what they do when an operation does not
-//! succeed.
+//! Defines the workload options: the numbers of clients and keys, the rate, the operation mix and
+//! the retry policy.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::retry::Retry;
 
-/// Fewest clients that share a key: with fewer there is hardly any concurrency to get wrong.
+/// Minimum clients per key. With fewer there is too little concurrency to expose bugs.
 const CLIENTS_PER_KEY_MIN: u32 = 3;
-/// Most clients that share a key: with 50 on one key, a lost write was found in none of 20 seeds,
-/// with 5 on ten in the first.
+/// Maximum clients per key. With 50 clients on one key, none of 20 seeds exposed a lost write; with
+/// 5 on each of ten keys, the first seed did.
 const CLIENTS_PER_KEY_MAX: u32 = 10;
-/// More clients than this do not fit on one machine, and all numbers below stay far inside 64 bits.
+/// Maximum clients. More do not fit on one machine, and the limit keeps the arithmetic within 64
+/// bits.
 const CLIENTS_MAX: u32 = 1_000;
 
 /// The workload settings of a plan.
@@ -71,16 +72,16 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Checks what the types cannot.
+    /// Checks that all options are within their ranges.
     ///
     /// # Errors
-    /// One sentence with the value at fault and what is allowed.
+    /// Returns a message with the invalid value and the allowed range.
     pub fn validate(&self) -> Result<(), String> {
         self.validate_sharing(CLIENTS_PER_KEY_MAX)
     }
 
-    /// The same for transactions. Their races need many clients on a key, and what they write is not
-    /// hidden.
+    /// Validates with no upper limit on clients per key: transaction races need many clients on a
+    /// key, and their writes do not mask each other.
     pub(crate) fn validate_for_transactions(&self) -> Result<(), String> {
         self.validate_sharing(self.clients.max(CLIENTS_PER_KEY_MAX))
     }
@@ -146,15 +147,15 @@ impl Options {
         }
     }
 
-    /// Groups of clients: as many as `clients_per_key` gives, one more if they would be larger than
-    /// is sound.
+    /// Returns the number of client groups: `clients / clients_per_key`, or more if a group would
+    /// exceed the limit on clients per key.
     pub(crate) fn groups(&self) -> u32 {
         let wanted = (self.clients / self.clients_per_key).max(1);
         wanted.max(self.clients.div_ceil(CLIENTS_PER_KEY_MAX.max(self.clients_per_key)))
     }
 }
 
-/// What a plan need not say: each field as in [`Options::default`].
+/// Serde defaults for the fields that a plan omits, taken from [`Options::default`].
 mod usual {
     use super::Options;
 

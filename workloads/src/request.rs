@@ -1,8 +1,8 @@
-//! What a client asks a store for, whatever kind of object it is about; the stream that says what is
-//! next, and the interface through which all of it is asked.
+//! Unifies single operations and transactions as requests, with one generator trait and one client
+//! trait for both.
 //!
-//! [`Client`](crate::Client) and [`TransactionClient`](crate::TransactionClient) are narrower: they
-//! are for programs that drive one kind of client themselves.
+//! [`Client`](crate::Client) and [`TransactionClient`](crate::TransactionClient) are narrower
+//! traits, for programs that drive only one kind of client.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use crate::generator::{Generator, Step};
 use crate::transaction::Transaction;
 use crate::transactions::{TransactionStep, TransactionStream};
 
-/// One request. Cloning it copies no text.
+/// A single operation or a transaction. Cloning is cheap, because the keys are shared.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
     /// An operation on one object.
     Operation(Operation),
-    /// Steps that happen together.
+    /// Micro-operations that execute atomically.
     Transaction(Transaction),
 }
 
@@ -56,7 +56,7 @@ impl fmt::Display for Request {
 }
 
 impl Request {
-    /// Whether the store is the same afterwards, whatever the outcome was.
+    /// Returns whether the request leaves the store unchanged, whatever its outcome.
     pub fn changes_nothing(&self) -> bool {
         match self {
             Request::Operation(operation) => operation.f.changes_nothing(),
@@ -64,7 +64,7 @@ impl Request {
         }
     }
 
-    /// A key that it acts on, if there is one.
+    /// Returns the request's first key, or `None` for an empty transaction.
     pub fn key(&self) -> Option<&Arc<str>> {
         match self {
             Request::Operation(operation) => Some(&operation.key),
@@ -72,7 +72,7 @@ impl Request {
         }
     }
 
-    /// The keys that it changes.
+    /// Iterates over the keys that the request writes.
     pub fn written(&self) -> impl Iterator<Item = &Arc<str>> {
         let (operation, transaction) = match self {
             Request::Operation(operation) => (Some(operation), None),
@@ -82,7 +82,7 @@ impl Request {
         one.into_iter().chain(transaction.into_iter().flat_map(Transaction::written))
     }
 
-    /// The same request for objects whose names begin with `prefix`.
+    /// Returns a copy of the request with `prefix` prepended to every key.
     pub fn prefixed(&self, prefix: &str) -> Request {
         match self {
             Request::Operation(operation) => Request::Operation(Operation {
@@ -93,8 +93,8 @@ impl Request {
         }
     }
 
-    /// Whether each attempt is an operation of its own in the history, if the store cannot know a
-    /// retry again.
+    /// Returns whether the history records each attempt as a separate operation when the store
+    /// cannot deduplicate retries.
     pub fn has_attempts_apart(&self) -> bool {
         match self {
             Request::Operation(operation) => matches!(operation.f, Function::Write | Function::Cas),
@@ -102,10 +102,10 @@ impl Request {
         }
     }
 
-    /// The operation on one object.
+    /// Returns the request as a single operation.
     ///
     /// # Errors
-    /// For a transaction, as a store without any refuses it.
+    /// Returns an `unsupported` error for a transaction, as a store without transactions would.
     pub fn operation(&self) -> Result<&Operation, ErrorNote> {
         match self {
             Request::Operation(operation) => Ok(operation),
@@ -116,22 +116,22 @@ impl Request {
     }
 }
 
-/// How a request ended, and what each step of a transaction saw.
+/// The outcome of a request and, for a transaction, the value that each micro-operation observed.
 pub type Ended = (Outcome, Vec<Seen>);
 
 /// A connection that issues requests one at a time.
 ///
-/// A request is asked for in two steps, because only the second may be in the recorded interval:
-/// connecting and encoding would widen it, and a wider interval hides violations. Nothing is ever sent
-/// twice: a write sent again writes its value twice. A caller that wants a request tried again asks
-/// again, with the same [`Stamp`] if the store is to know it again.
+/// A request has two phases, and only `perform` is timed in the history: connecting and encoding
+/// would widen the interval, which hides violations. A client never resends a request on its own,
+/// because a resent write takes effect twice. To retry, the caller repeats both phases, with the
+/// same [`Stamp`] if the store should deduplicate.
 ///
 /// Dropping a returned future abandons the request; the runner then calls [`StoreClient::abandon`].
 pub trait StoreClient: Send {
-    /// Connects if need be and encodes the request, within `deadline`.
+    /// Connects if necessary and encodes the request, within `deadline`.
     ///
     /// # Errors
-    /// Definite: nothing was sent.
+    /// An error is a definite failure: nothing was sent.
     fn prepare<'a>(
         &'a mut self,
         request: &'a Request,
@@ -139,37 +139,37 @@ pub trait StoreClient: Send {
         deadline: Duration,
     ) -> BoxFuture<'a, Result<(), ErrorNote>>;
 
-    /// Hands the prepared request to the socket and awaits its reply. The runner reads the clock
-    /// right before and right after.
+    /// Sends the prepared request and awaits its reply. The runner reads the clock immediately
+    /// before and after.
     ///
-    /// `Failed` is only for what certainly did not happen. A write of which one byte may have left
-    /// is `Unknown` until its reply says otherwise. A read may be left `Unknown`, too: the runner
-    /// knows that it changed nothing.
+    /// Return `Failed` only if the request certainly had no effect. Once any byte of a write may
+    /// have been sent, the write is `Unknown` until a reply says otherwise. A read may be `Unknown`
+    /// too: the runner knows that it changed nothing.
     fn perform<'a>(&'a mut self, request: &'a Request, deadline: Duration) -> BoxFuture<'a, Ended>;
 
-    /// The node it talks to now; asked between `prepare` and `perform`.
+    /// Returns the name of the connected node. Called between `prepare` and `perform`.
     fn node(&self) -> &str;
 
-    /// Drops the connection: after every unknown outcome, after every timeout, and when a dropped
-    /// future left it half-way. A late reply must never be taken for the next request's.
+    /// Drops the connection, so that a late reply cannot be mistaken for the next request's. Called
+    /// after an unknown outcome, a timeout or a dropped future.
     fn abandon(&mut self);
 }
 
-/// What a client does next.
+/// The next action that a request generator gives its client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Turn {
-    /// It asks the store.
+    /// Send this request.
     Ask(Request),
-    /// It waits until this time, in nanoseconds since the load began.
+    /// Wait until this time, in ns since the workload started.
     WaitUntil(u64),
-    /// It has nothing left to do.
+    /// The client has no more requests.
     Done,
 }
 
 /// One client's stream of requests.
 pub trait Requests: Send {
-    /// What the client does next. `now_ns` is the time since the load began; `last` is the outcome
-    /// of the request that the previous turn asked for, `None` after a wait and in the beginning.
+    /// Returns the client's next step. `now_ns` is the time since the workload started. `last` is
+    /// the outcome of the previous step's request, or `None` at the start and after a wait.
     fn next(&mut self, now_ns: u64, last: Option<&Outcome>) -> Turn;
 }
 

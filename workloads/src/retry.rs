@@ -1,15 +1,14 @@
-//! What a client does about an operation that did not succeed: nothing, ask again blindly, or ask
-//! again so that the store knows it again.
+//! Decides whether and when a client retries an operation that did not succeed.
 //!
-//! A pure state machine like the generators. The three policies are the three semantics of remote
-//! calls: at most once (nothing is sent twice; an operation without a reply stays unknown), at
-//! least once (sent again until it is acknowledged, so it may happen twice), and exactly once (sent
-//! again under the same idempotency key, which the store remembers; Birrell and Nelson,
-//! "Implementing Remote Procedure Calls", 1984).
+//! Like the generators, this is a pure state machine. The three policies match the three RPC
+//! semantics. At most once never resends, so an operation without a reply stays unknown. At least
+//! once resends until acknowledged, so an operation may take effect twice. Exactly once resends
+//! with the same idempotency key, which the store remembers (Birrell and Nelson, "Implementing
+//! Remote Procedure Calls", 1984).
 //!
-//! The attempts of one operation are one operation in the history: invoked before the first,
-//! returned after the last. An attempt without a reply may have happened, so a later definite
-//! failure is no failure of the operation: it stays unknown.
+//! All attempts form one operation in the history, invoked before the first and completed after the
+//! last. An attempt without a reply may have taken effect, so the operation stays unknown even if a
+//! later attempt definitely fails.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -30,62 +29,62 @@ pub enum Retry {
 }
 
 impl Retry {
-    /// Whether nothing is ever asked again.
+    /// Returns whether the policy never retries.
     pub fn is_none(&self) -> bool {
         *self == Retry::None
     }
 }
 
-/// Attempts at one operation, the first included.
+/// Maximum attempts per operation, including the first.
 const ATTEMPTS_MAX: u32 = 5;
 
-/// The same once an attempt under an idempotency key may have happened. Nodes refuse at once while they
-/// elect a leader, and only an attempt at that leader shows whether it knows the key.
+/// Maximum attempts once an idempotent attempt may have taken effect. Nodes reject requests
+/// immediately during an election, and only the new leader can tell whether it knows the key.
 const ATTEMPTS_IN_DOUBT_MAX: u32 = 30;
 
-/// Bound of the first pause before asking again, in ns; doubles with every attempt.
+/// Upper bound of the first backoff. The bound doubles with each attempt.
 const PAUSE_NS_FIRST: u64 = 10_000_000;
 
-/// Last bound of the pause, in ns: the patience of a leader election.
+/// Cap on the backoff, on the order of an election timeout.
 const PAUSE_NS_MAX: u64 = 200_000_000;
 
-/// The attempts at one operation so far.
+/// The retry state of one operation.
 #[derive(Debug, Clone)]
 pub struct Attempts {
     retry: Retry,
     patience_ns: u64,
     made: u32,
-    /// The first attempt of which nobody knows whether it happened.
+    /// The error of the first attempt with an unknown outcome.
     unknown: Option<ErrorNote>,
 }
 
-/// What follows from an attempt.
+/// The decision after an attempt: finish or retry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Next {
-    /// The operation ended so.
+    /// The operation is complete, with this outcome.
     End(Outcome),
-    /// It is to be tried again after a pause between zero and this bound, in ns (full jitter:
-    /// clients that failed together do not return together).
+    /// Retry after a random backoff. Full jitter keeps clients that failed together from retrying
+    /// together.
     Again {
-        /// The bound.
+        /// Upper bound of the backoff; the lower bound is zero.
         pause_ns_max: u64,
     },
 }
 
 impl Attempts {
-    /// No attempt was made yet. Nothing is asked again once `patience_ns` have passed since the
-    /// first attempt began.
+    /// Creates the state for a new operation. Retries stop `timeout_ns` after the first attempt
+    /// began.
     pub fn new(retry: Retry, patience_ns: u64) -> Attempts {
         Attempts { retry, patience_ns, made: 0, unknown: None }
     }
 
-    /// How many were made.
+    /// Returns the number of attempts recorded so far.
     pub fn made(&self) -> u32 {
         self.made
     }
 
-    /// Takes the outcome of one attempt, `elapsed_ns` after the first one began. What failed
-    /// because the store compared and refused is an answer, and final.
+    /// Records an attempt's outcome, `elapsed_ns` after the first attempt began, and decides
+    /// whether to retry. A compare-and-set mismatch is final.
     pub fn after(&mut self, outcome: Outcome, elapsed_ns: u64) -> Next {
         self.made += 1;
         let is_final = match &outcome {
@@ -105,9 +104,9 @@ impl Attempts {
         Next::Again { pause_ns_max: bound_ns.min(PAUSE_NS_MAX) }
     }
 
-    /// The operation's outcome, where `last` is that of its last attempt. If an earlier attempt may
-    /// have taken effect, a later failure counts as unknown. So does a failed compare-and-set: it
-    /// may have seen the earlier attempt's value.
+    /// Returns the operation's outcome, given that of its last attempt. If an earlier attempt may
+    /// have taken effect, a later failure counts as unknown. So does a failed compare-and-set,
+    /// which may have seen the earlier attempt's value.
     fn settled(&mut self, last: Outcome) -> Outcome {
         match (last, self.unknown.take()) {
             (Outcome::Failed(_), Some(unknown)) => Outcome::Unknown(unknown),
@@ -129,7 +128,7 @@ mod tests {
         Outcome::Unknown(ErrorNote::new("timeout", ""))
     }
 
-    /// The end that a list of attempts' outcomes leads to, and how many of them it took.
+    /// Feeds `outcomes` to the policy and returns the final outcome and the number of attempts.
     fn end(retry: Retry, outcomes: &[Outcome]) -> (Outcome, usize) {
         let mut attempts = Attempts::new(retry, u64::MAX);
         for (number, outcome) in (1..).zip(outcomes) {

@@ -1,61 +1,61 @@
-//! Which keys a group of clients works on, and when one takes the place of another.
+//! Rotates the keys that each group of clients works on.
 //!
-//! Clients work in groups of neighbours (neighbours talk to different nodes), each group on a few
-//! keys at once, of which one at a time is replaced: were all replaced together, every fault of the
-//! same rhythm would meet keys of the same age.
+//! A group consists of consecutively numbered clients, which talk to different nodes. Each group
+//! uses a few keys at once and replaces them one at a time. If all were replaced together, a
+//! periodic fault would always hit keys of the same age.
 //!
-//! **Lasting keys** stay for a whole storm. A fault and the time-outs that follow last longer than
-//! an ordinary key, so what a store loses then is often on a key that nobody asks for any more.
+//! **Long-lived keys** stay for a whole fault phase. A fault and its timeouts outlast an ordinary
+//! key, so data lost in the fault would often be on a key that is no longer read.
 
 use std::ops::Range;
 
 use crate::chance::Draws;
 use crate::options::Options;
 
-/// Where the keys of one group of clients change.
+/// The schedule by which one client group replaces its keys.
 #[derive(Debug, Clone)]
 pub(crate) struct Rotation {
-    /// Number of the group among all groups.
+    /// Index of the client group.
     group: u64,
     groups: u64,
     places: Vec<Place>,
 }
 
-/// Where one key at a time stands.
+/// A position in the rotation that holds one key at a time.
 #[derive(Debug, Clone)]
 struct Place {
-    /// Its number among those whose keys live as long.
+    /// Index among the group's slots with the same key lifetime.
     number: u64,
-    /// How many of these a group has.
+    /// Number of slots in the group with this key lifetime.
     of: u64,
-    /// By how many counts its keys change earlier than at the end of a life.
+    /// Phase offset in counts, which staggers key replacement.
     ahead: u64,
-    /// Counts of one client for which a key lives.
+    /// Lifetime of a key, in operation counts of one client.
     life: u64,
-    /// What the names of its keys begin with.
+    /// First character of the key names.
     prefix: char,
 }
 
-/// Keys that stay longer than others.
+/// The settings for keys that live longer than ordinary ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Lasting {
-    /// How many a group works on at once.
+    /// Number of long-lived keys that a group uses at once.
     pub(crate) keys: u32,
-    /// How many times as long they live.
+    /// Lifetime as a multiple of an ordinary key's lifetime.
     pub(crate) lives: u64,
 }
 
-/// A group of neighbours among the clients.
+/// Consecutively numbered clients that share keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Group {
-    /// Its number among all groups.
+    /// Index of the group, from 0.
     pub(crate) number: u32,
-    /// Who belongs to it.
+    /// Indexes of the clients in the group.
     pub(crate) members: Range<u32>,
 }
 
 impl Group {
-    /// The group of `client`.
+    /// Returns the group that `client` belongs to.
     pub(crate) fn of(options: &Options, client: u32) -> Group {
         let (clients, groups) = (u64::from(options.clients), u64::from(options.groups()));
         let group = |client: u32| u64::from(client) * groups / clients;
@@ -70,7 +70,7 @@ impl Group {
 }
 
 impl Rotation {
-    /// How many keys a group works on at once.
+    /// Returns the number of keys that the group uses at once.
     pub(crate) fn places(&self) -> usize {
         self.places.len()
     }
@@ -100,20 +100,20 @@ impl Rotation {
         Rotation { group, groups, places: ordinary.chain(lasting).collect() }
     }
 
-    /// Number of the group, as a stream of chance takes it.
+    /// Returns the group's index, which also selects its random stream.
     pub(crate) fn number(&self) -> u32 {
         u32::try_from(self.group).expect("there are fewer groups than clients")
     }
 
-    /// Number of the key that stands at `place` at `count`; with the place's prefix every number
-    /// belongs to one place of one group.
+    /// Returns the number of the key in `slot` at `count`. For a given prefix, each number belongs
+    /// to one slot of one group.
     pub(crate) fn key_number(&self, place: usize, count: u64) -> u64 {
         let Place { number, of, ahead, life, .. } = self.places[place];
         let generation = (count + ahead) / life;
         (generation * self.groups + self.group) * of + number
     }
 
-    /// The name of the key with this number at `place`.
+    /// Returns the name of key `number` in `slot`.
     pub(crate) fn key_name(&self, place: usize, number: u64) -> String {
         format!("{}{number}", self.places[place].prefix)
     }

@@ -1,13 +1,13 @@
-//! One client's stream of operations and the moments at which they are due.
+//! Generates one client's operations for the register, counter and set workloads.
 //!
-//! Unique values make the judge's exact check linear instead of exponential (Gibbons and Korach
-//! 1997); few clients per key make violations visible, because with fifty writers on one key
-//! another write nearly always hides a lost one; keys that live for a few hundred operations keep a
-//! violation's surroundings small.
+//! Unique values make the exact linearizability check linear instead of exponential (Gibbons and
+//! Korach 1997). Few clients share a key, because with fifty writers another write nearly always
+//! masks a lost one. Keys live for only a few hundred operations, which keeps the history around a
+//! violation small.
 //!
-//! An operation is a function of (seed, client, count), and [`Pace`] says which count is due. Only
-//! what a compare-and-set expects depends on more: it is what this client last saw of the key,
-//! which is the one thing that flows back from the store.
+//! An operation is a function of (seed, client, count), and [`Pace`] decides which count is due.
+//! The only feedback from the store is the expected value of a compare-and-set, which is the value
+//! that this client last observed.
 
 use std::sync::Arc;
 
@@ -19,17 +19,16 @@ use crate::pace::{Due, Pace};
 use crate::rotation::{Lasting, Rotation};
 use crate::workload::Kind;
 
-/// A key that stands at a place of the rotation.
+/// The key that currently occupies a slot of the rotation.
 #[derive(Debug, Clone)]
 struct Standing {
-    /// Its number.
     number: u64,
     name: Arc<str>,
-    /// What this client last saw of it; `None`: nothing was ever written there, as far as it knows.
+    /// The value that this client last observed; `None` if it knows of no write.
     seen: Option<i64>,
 }
 
-/// One client's stream.
+/// The operation generator of one client.
 pub(crate) struct Stream {
     kind: Kind,
     client: u64,
@@ -42,9 +41,9 @@ pub(crate) struct Stream {
     functions: Draws,
     changes: Draws,
     places: Draws,
-    /// The key last used at each place.
+    /// The key last used in each slot.
     standing: Vec<Option<Standing>>,
-    /// What was asked last, and the place of its key.
+    /// The key slot and the operation of the last invocation.
     asked: Option<(usize, Operation)>,
 }
 
@@ -61,8 +60,7 @@ impl Stream {
             deletes_percent: u64::from(options.deletes_percent),
             pace: Pace::new(options, rotation.number(), client),
             standing: vec![None; rotation.places()],
-            // The words in the names of the draws are older than the other workloads; a change
-            // would change every stream.
+            // All workloads use the `register.` names. Renaming them would change every seeded run.
             functions: Draws::new(options.seed, "register.function", client),
             changes: Draws::new(options.seed, "register.change", client),
             places: Draws::new(options.seed, "register.place", client),
@@ -71,12 +69,11 @@ impl Stream {
         }
     }
 
-    /// The operation at `count`.
     pub(crate) fn operation(&mut self, count: u64) -> Operation {
         self.placed(count).1
     }
 
-    /// The operation at `count`, with the place of its key.
+    /// Returns the key slot and the operation for `count`.
     fn placed(&mut self, count: u64) -> (usize, Operation) {
         let place = self.places.below(count, self.rotation.places() as u64);
         let place = usize::try_from(place).expect("a place is below the number of keys at once");
@@ -92,7 +89,8 @@ impl Stream {
         if self.functions.below(count, 100) < self.reads_percent {
             return (place, Operation::new(self.kind.read(), key, Argument::None));
         }
-        // Tells who wrote it and when; never 0, which stores like to give back by mistake.
+        // The value encodes the client and the count. It is never 0, which buggy stores often
+        // return.
         let unique = count * self.clients + self.client + 1;
         let unique = i64::try_from(unique).expect("a count is a moment of the run in slots");
         let change = self.changes.below(count, 100);
@@ -105,7 +103,7 @@ impl Stream {
         (place, self.kind.change(key, unique))
     }
 
-    /// Remembers what the last operation tells about its key.
+    /// Updates the last observed value of the previous operation's key from its outcome.
     fn learn(&mut self, last: &Outcome) {
         let Some((place, operation)) = self.asked.take() else { return };
         let Some(standing) =
@@ -117,7 +115,8 @@ impl Stream {
             (Outcome::Ok(_), Argument::Value(new) | Argument::Pair(_, new)) => Some(new),
             (Outcome::Ok(seen), Argument::None) => number(seen),
             (Outcome::Failed(note), _) => note.seen.as_ref().and_then(number),
-            // Perhaps its own value stands there now: whoever expects it tells the two cases apart.
+            // The write may have taken effect. A later compare-and-set that expects it reveals
+            // whether it did.
             (Outcome::Unknown(_), Argument::Value(new) | Argument::Pair(_, new)) => Some(new),
             (Outcome::Unknown(_), Argument::None) => None,
         };

@@ -1,8 +1,7 @@
-//! A transaction, its outcomes, and the interface through which a client asks for one.
+//! Defines a transaction, its outcomes, and the trait through which a client performs it.
 //!
-//! A transaction is a list of micro-operations that happen all together or not at all. What they
-//! see and in which order transactions seem to happen is what a store promises, and what a judge
-//! examines.
+//! A transaction is a list of micro-operations that execute atomically. The store's isolation level
+//! constrains their results and the apparent order of transactions, and the checker verifies both.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,81 +9,81 @@ use std::time::Duration;
 
 use crate::client::{BoxFuture, ErrorNote, Outcome, Seen, Stamp};
 
-/// The kind of failure of a transaction that met another one. The store answered: no other node
-/// would have done better.
+/// The error kind of a transaction that conflicted with another. The store did respond, so trying
+/// another node would not help.
 pub const CONFLICT: &str = "conflict";
 
-/// The kind of failure of a transaction that would have taken a number below 0.
+/// The error kind of a transaction that would have made a balance negative.
 pub const OVERDRAWN: &str = "overdrawn";
 
-/// One step of a transaction.
+/// One micro-operation of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Micro {
-    /// Asks for the value of a register.
+    /// Reads a register.
     Read {
-        /// The register.
+        /// The register's key.
         key: Arc<str>,
     },
-    /// Asks for all elements of a list.
+    /// Reads all elements of a list.
     ReadList {
-        /// The list.
+        /// The list's key.
         key: Arc<str>,
     },
     /// Sets the value of a register.
     Write {
-        /// The register.
+        /// The register's key.
         key: Arc<str>,
-        /// The value.
+        /// The value to write.
         value: i64,
     },
-    /// Puts an element at the end of a list.
+    /// Appends an element to a list.
     Append {
-        /// The list.
+        /// The list's key.
         key: Arc<str>,
-        /// The element.
+        /// The element to append.
         value: i64,
     },
-    /// Adds to a number. If a number would fall below 0, nothing of the transaction happens.
+    /// Adds to a balance. The transaction aborts if the balance would become negative.
     Add {
-        /// The number.
+        /// The account's key.
         key: Arc<str>,
-        /// What is added; may be below 0.
+        /// The amount to add; may be negative.
         amount: i64,
-        /// What the number is where nothing was ever written.
+        /// The initial balance of an account that was never written.
         opening: i64,
     },
-    /// Puts an element into a queue.
+    /// Adds an element to a queue.
     Enqueue {
-        /// The queue.
+        /// The queue's key.
         key: Arc<str>,
-        /// The element.
+        /// The element to enqueue.
         value: i64,
     },
-    /// Takes an element out of a queue.
+    /// Removes one element from a queue.
     Dequeue {
-        /// The queue.
+        /// The queue's key.
         key: Arc<str>,
     },
-    /// Takes everything out of a queue.
+    /// Removes all elements from a queue.
     Drain {
-        /// The queue.
+        /// The queue's key.
         key: Arc<str>,
     },
-    /// Takes a lock if it is free.
+    /// Acquires a lock if it is free.
     Acquire {
-        /// The lock.
+        /// The lock's key.
         key: Arc<str>,
     },
-    /// Gives a lock back.
+    /// Releases a lock.
     Release {
-        /// The lock.
+        /// The lock's key.
         key: Arc<str>,
     },
 }
 
 impl Micro {
-    /// The object acted on.
+    /// Returns the key that the micro-operation reads or writes.
     pub fn key(&self) -> &Arc<str> {
         match self {
             Micro::Read { key }
@@ -115,7 +114,7 @@ impl Micro {
         }
     }
 
-    /// Whether it only asks.
+    /// Returns whether this is a read of a register or a list.
     pub fn reads(&self) -> bool {
         matches!(self, Micro::Read { .. } | Micro::ReadList { .. })
     }
@@ -137,31 +136,31 @@ impl fmt::Display for Micro {
     }
 }
 
-/// What a transaction is to the workload, which decides how the history shows it.
+/// The role of a transaction in its workload, which decides how the history records it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Purpose {
-    /// Its micro-operations say everything.
+    /// A generic transaction, recorded as its list of micro-operations.
     Steps,
-    /// It moves money.
+    /// A transfer between two bank accounts.
     Transfer {
-        /// The account that pays.
+        /// The debited account.
         from: Arc<str>,
-        /// The account that is paid.
+        /// The credited account.
         to: Arc<str>,
-        /// How much.
+        /// The amount transferred.
         amount: i64,
     },
-    /// It reads the balance of every account.
+    /// A read of all account balances.
     Balances {
-        /// The balance of an account to which nothing was ever written.
+        /// The initial balance of an account that was never written.
         opening: i64,
     },
-    /// It is one operation on a queue or a lock, and the history calls it by its own name.
+    /// A single queue or lock operation, recorded under its own name.
     Alone,
 }
 
-/// Micro-operations that happen all together or not at all. Cloning it copies no text.
+/// Micro-operations that execute atomically. Cloning is cheap, because they are shared.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transaction {
     micros: Arc<[Micro]>,
@@ -169,31 +168,31 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    /// These steps, in this order.
+    /// Creates a generic transaction that runs `micro_ops` in order.
     pub fn new(micros: impl Into<Arc<[Micro]>>) -> Transaction {
         Transaction { micros: micros.into(), purpose: Purpose::Steps }
     }
 
-    /// Moves `amount` from one account to another, if the first one has as much. An account to
-    /// which nothing was ever written has `opening`.
+    /// Creates a transfer of `amount`, which aborts if `from` has too little. An account that was
+    /// never written has the balance `opening`.
     pub fn transfer(from: Arc<str>, to: Arc<str>, amount: i64, opening: i64) -> Transaction {
         let add = |key: &Arc<str>, amount| Micro::Add { key: Arc::clone(key), amount, opening };
         let micros = [add(&from, -amount), add(&to, amount)].into();
         Transaction { micros, purpose: Purpose::Transfer { from, to, amount } }
     }
 
-    /// Reads all balances.
+    /// Creates a read of the balances of all `accounts`.
     pub fn balances(accounts: impl IntoIterator<Item = Arc<str>>, opening: i64) -> Transaction {
         let micros = accounts.into_iter().map(|key| Micro::Read { key }).collect();
         Transaction { micros, purpose: Purpose::Balances { opening } }
     }
 
-    /// One operation on a queue or a lock.
+    /// Wraps a single queue or lock operation.
     pub fn alone(micro: Micro) -> Transaction {
         Transaction { micros: [micro].into(), purpose: Purpose::Alone }
     }
 
-    /// The same transaction on objects whose names begin with `prefix`.
+    /// Returns a copy of the transaction with `prefix` prepended to every key.
     pub fn prefixed(&self, prefix: &str) -> Transaction {
         let longer = |key: &Arc<str>| -> Arc<str> { format!("{prefix}{key}").into() };
         let mut micros = self.micros.to_vec();
@@ -210,22 +209,22 @@ impl Transaction {
         Transaction { micros: micros.into(), purpose }
     }
 
-    /// Its steps, in their order.
+    /// Returns the micro-operations in execution order.
     pub fn micros(&self) -> &[Micro] {
         &self.micros
     }
 
-    /// What it is to the workload.
+    /// Returns the transaction's role in its workload.
     pub fn purpose(&self) -> &Purpose {
         &self.purpose
     }
 
-    /// Whether the store is the same afterwards, whatever the outcome was.
+    /// Returns whether all micro-operations are reads.
     pub fn changes_nothing(&self) -> bool {
         self.micros.iter().all(Micro::reads)
     }
 
-    /// The keys that it changes; one that it changes twice comes twice.
+    /// Iterates over the written keys, once per write.
     pub fn written(&self) -> impl Iterator<Item = &Arc<str>> {
         self.micros.iter().filter(|micro| !micro.reads()).map(Micro::key)
     }
@@ -244,21 +243,21 @@ impl fmt::Display for Transaction {
     }
 }
 
-/// How a transaction ended. None of these is an error of the harness.
+/// The outcome of a transaction. No variant is a harness error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TransactionOutcome {
-    /// It happened. For each micro-operation what it saw; one that asks for nothing saw
-    /// [`Seen::Nothing`].
+    /// The transaction committed. Holds the value that each micro-operation observed, which is
+    /// [`Seen::Nothing`] for a write.
     Committed(Vec<Seen>),
-    /// It certainly did not happen and never will.
+    /// The transaction did not take effect and never will.
     Aborted(ErrorNote),
-    /// It may have happened, then or later.
+    /// The transaction may have taken effect, or may do so later.
     Unknown(ErrorNote),
 }
 
 impl TransactionOutcome {
-    /// The outcome as that of one operation, and what the micro-operations saw.
+    /// Splits this into an operation outcome and the values that the micro-operations observed.
     pub fn split(self) -> (Outcome, Vec<Seen>) {
         match self {
             TransactionOutcome::Committed(seen) => (Outcome::Ok(Seen::Nothing), seen),
@@ -268,14 +267,13 @@ impl TransactionOutcome {
     }
 }
 
-/// A connection that issues transactions one at a time. All that [`Client`](crate::Client) says of
-/// operations holds for transactions, too: connecting belongs into the first step, and nothing is
-/// ever sent twice.
+/// A connection that issues transactions one at a time. The rules of [`Client`](crate::Client)
+/// apply: connect in `prepare`, and never resend a request.
 pub trait TransactionClient: Send {
-    /// Connects if need be and encodes the request, within `deadline`.
+    /// Connects if necessary and encodes the request, within `deadline`.
     ///
     /// # Errors
-    /// Definite: nothing was sent.
+    /// An error is a definite failure: nothing was sent.
     fn prepare<'a>(
         &'a mut self,
         transaction: &'a Transaction,
@@ -283,18 +281,18 @@ pub trait TransactionClient: Send {
         deadline: Duration,
     ) -> BoxFuture<'a, Result<(), ErrorNote>>;
 
-    /// Sends what was prepared and awaits the end of the transaction. `Aborted` is only for what
-    /// certainly did not happen.
+    /// Sends the prepared transaction and awaits its outcome. Return `Aborted` only if it certainly
+    /// had no effect.
     fn perform<'a>(
         &'a mut self,
         transaction: &'a Transaction,
         deadline: Duration,
     ) -> BoxFuture<'a, TransactionOutcome>;
 
-    /// The node it talks to now; asked between `prepare` and `perform`.
+    /// Returns the name of the connected node. Called between `prepare` and `perform`.
     fn node(&self) -> &str;
 
-    /// Drops the connection, as [`Client::abandon`](crate::Client::abandon).
+    /// Drops the connection, like [`Client::abandon`](crate::Client::abandon).
     fn abandon(&mut self);
 }
 

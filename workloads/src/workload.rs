@@ -1,4 +1,4 @@
-//! The workloads: what the operations of a stream are, and how the objects are read at the end.
+//! Defines the single-key workloads: register, counter and set.
 
 use std::sync::Arc;
 
@@ -10,18 +10,18 @@ use crate::options::Options;
 use crate::rotation::Lasting;
 use crate::stream::Stream;
 
-/// What `squall list workloads` says of one workload.
+/// The description of a workload that `squall list workloads` prints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WorkloadInfo {
-    /// The name to type.
+    /// The name used on the command line.
     pub name: &'static str,
-    /// One line.
+    /// A one-line summary.
     pub about: &'static str,
-    /// The sequential specification its histories are judged by.
+    /// The model that the workload's histories are checked against.
     pub model: &'static str,
 }
 
-/// All workloads, in the order of [`Kind`].
+/// Descriptions of the single-key workloads, in the order of [`Kind`].
 pub const WORKLOADS: &[WorkloadInfo] = &[
     WorkloadInfo {
         name: "register",
@@ -44,36 +44,36 @@ pub const WORKLOADS: &[WorkloadInfo] = &[
     },
 ];
 
-/// Most keys of a group that stay: with more, none is asked for often.
+/// Maximum long-lived keys per group. With more, each key is accessed too rarely.
 pub(crate) const LASTING_KEYS_MAX: u32 = 100;
 
-/// Which objects clients work on.
+/// The type of a single-key workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
-    /// Registers.
+    /// Reads, writes and compare-and-sets on registers.
     Register,
-    /// Counters.
+    /// Increments and reads of counters.
     Counter,
-    /// Sets.
+    /// Additions to sets and reads of whole sets.
     Set,
 }
 
 impl Kind {
-    /// All of them.
+    /// All kinds, in declaration order.
     pub const ALL: [Kind; 3] = [Kind::Register, Kind::Counter, Kind::Set];
 
-    /// The name on the command line and in the history's header.
+    /// Returns the name used on the command line and in the history's header.
     pub fn name(self) -> &'static str {
         WORKLOADS[self as usize].name
     }
 
-    /// The kind with this name.
+    /// Returns the kind with this name, if there is one.
     pub fn named(name: &str) -> Option<Kind> {
         Kind::ALL.into_iter().find(|kind| kind.name() == name)
     }
 
-    /// How one of its objects is read.
+    /// Returns the function that reads an object of this workload.
     pub fn read(self) -> Function {
         match self {
             Kind::Register => Function::Read,
@@ -82,7 +82,7 @@ impl Kind {
         }
     }
 
-    /// What a store must be able to do.
+    /// Returns the functions that a store must support to run this workload.
     pub fn functions(self, options: &Options) -> Vec<Function> {
         match self {
             Kind::Register if options.cas_percent > 0 => {
@@ -94,8 +94,8 @@ impl Kind {
         }
     }
 
-    /// How many times as long as an ordinary key a lasting one lives: 24 s at the usual rate. A set
-    /// is read whole each time, so it must stay small.
+    /// Returns a long-lived key's lifetime as a multiple of an ordinary key's; 20 gives 24 s at the
+    /// default rate. Sets are read in full, so they must stay small.
     fn lasting_lives(self) -> u64 {
         match self {
             Kind::Register | Kind::Counter => 20,
@@ -103,18 +103,18 @@ impl Kind {
         }
     }
 
-    /// A change of `key` that no other one equals: `unique` is never given twice.
+    /// Returns this workload's update of `key`. The caller never passes the same `unique` twice.
     pub(crate) fn change(self, key: Arc<str>, unique: i64) -> Operation {
         match self {
             Kind::Register => Operation::write(key, unique),
-            // All increments are equal, which is what makes counting them exact.
+            // All increments are by 1, which lets the checker count them exactly.
             Kind::Counter => Operation::new(Function::Increment, key, Argument::Value(1)),
             Kind::Set => Operation::new(Function::AddElement, key, Argument::Value(unique)),
         }
     }
 }
 
-/// A workload with its options.
+/// A single-key workload with its options.
 #[derive(Debug, Clone)]
 pub struct Workload {
     kind: Kind,
@@ -123,10 +123,10 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// The workload.
+    /// Creates the workload after validating its options.
     ///
     /// # Errors
-    /// As [`Options::validate`]; or if an option is none of this workload's.
+    /// Fails like [`Options::validate`], or if an option does not apply to this workload.
     pub fn new(kind: Kind, options: Options) -> Result<Workload, String> {
         options.validate()?;
         if kind != Kind::Register && options.deletes_percent > 0 {
@@ -145,11 +145,11 @@ impl Workload {
         Ok(Workload { kind, options, lasting: Lasting::default() })
     }
 
-    /// The same workload in which each group of clients also works on this many keys that stay for
-    /// a whole storm of seconds. Their names begin with `s`, those of others with `k`.
+    /// Gives each client group `keys` extra keys that stay for a whole fault phase. Their names
+    /// start with `s`; ordinary keys start with `k`.
     ///
     /// # Errors
-    /// If there are more than 100.
+    /// Fails if `keys` exceeds 100.
     pub fn with_lasting_keys(self, keys: u32) -> Result<Workload, String> {
         if keys > LASTING_KEYS_MAX {
             return Err(format!(
@@ -160,18 +160,18 @@ impl Workload {
         Ok(Workload { lasting: Lasting { keys, lives: self.kind.lasting_lives() }, ..self })
     }
 
-    /// The stream of operations of one client, which is a number below `clients`.
+    /// Returns the operation generator for `client`, which must be less than `clients`.
     pub fn generator(&self, client: u32) -> Box<dyn Generator> {
         Box::new(Stream::new(self.kind, &self.options, self.lasting, client))
     }
 
-    /// The operation that `client` does at `count`, whatever it did before; a compare-and-set
-    /// expects what nobody has seen yet.
+    /// Returns the operation of `client` at `count`, ignoring earlier outcomes. A compare-and-set
+    /// therefore expects an empty register.
     pub fn operation(&self, client: u32, count: u64) -> Operation {
         Stream::new(self.kind, &self.options, self.lasting, client).operation(count)
     }
 
-    /// Which objects it works on.
+    /// Returns the type of this workload.
     pub fn kind(&self) -> Kind {
         self.kind
     }

@@ -1,14 +1,15 @@
-//! The histories of the table: what `histgen` makes with the same flags and seed.
+//! Defines the histories of the benchmark table. `histgen` generates the same histories from the
+//! same flags and seed.
 
 use super::simulate::{Fault, Flags};
 
-/// One history and what it may cost.
+/// A benchmark history with its time and memory goals.
 pub(super) struct Case {
     pub(super) name: &'static str,
     pub(super) flags: Flags,
-    /// From the start of the process to its end, in milliseconds.
+    /// Goal for the wall time of the whole process, in milliseconds.
     pub(super) goal_ms: f64,
-    /// The most memory that may be resident, in MB, if that has a goal.
+    /// Goal for the peak resident memory in MB, if there is one.
     pub(super) goal_mb: Option<u64>,
 }
 
@@ -28,7 +29,7 @@ fn case(name: &'static str, flags: Flags, goal_ms: f64, goal_mb: Option<u64>) ->
     Case { name, flags, goal_ms, goal_mb }
 }
 
-/// All of them, in the order of the table.
+/// Returns all benchmark cases in table order.
 pub(super) fn cases() -> Vec<Case> {
     let of = |operations: f64, clients: usize| Flags {
         operations: operations as usize,
@@ -37,8 +38,8 @@ pub(super) fn cases() -> Vec<Case> {
     };
     let a = Flags {
         unknown: 0.001,
-        // With fifty clients at one register a lost or doubled write hardly ever shows, and ten
-        // million operations take long to make.
+        // With fifty clients on one register, a lost or duplicated write is rarely observable, and
+        // ten million operations are slow to generate.
         seeds: 1,
         ..of(1e7, 50)
     };
@@ -60,7 +61,8 @@ pub(super) fn cases() -> Vec<Case> {
         case("G", Flags { keys: 1_000, unknown: 0.01, ..of(1e6, 50) }, 250.0, None),
         case("H", of(1e5, 5), 30.0, None),
         case("I", of_five(with_cas(Flags { unknown: 0.01, ..of(1e3, 10) })), 20.0, None),
-        // Not in the peers' tables: none of them decides a tenth of it.
+        // Absent from the comparisons with other checkers: none of them decides a history a tenth
+        // as long.
         case("J", of_five(Flags { unknown: 0.01, ..of(1e5, 20) }), 10_000.0, None),
     ]
 }

@@ -1,4 +1,4 @@
-//! One history, from its file to the verdict, and what that cost.
+//! Checks one history file and measures the time and memory that this takes.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -14,23 +14,22 @@ use squall_checker::verdict::Verdict;
 
 use super::Result;
 
-/// What judging one history cost.
+/// The verdict on one history and the cost of checking it.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Figures {
-    /// The verdict on all keys together.
+    /// The merged verdict of all keys.
     pub(super) verdict: String,
     /// The algorithms that decided the keys.
     pub(super) algorithms: String,
-    /// From the opening of the file until the history is in memory, in milliseconds.
+    /// Time from opening the file until the history is in memory, in milliseconds.
     pub(super) read_ms: f64,
-    /// Of the process, all threads and the kernel's work for it, in milliseconds; counted in steps
-    /// of ten.
+    /// User and system CPU time of all threads, in milliseconds, with a resolution of 10 ms.
     pub(super) cpu_ms: u64,
-    /// The most memory that was resident at once.
+    /// Peak resident set size.
     pub(super) peak_kb: u64,
 }
 
-/// Judges the history in a file and prints the [`Figures`].
+/// Checks the history in a file and prints the [`CheckMeasurements`] as JSON.
 pub(super) fn judge(path: &Path) -> Result<()> {
     let begun = Instant::now();
     let file = BufReader::with_capacity(1 << 20, File::open(path)?);
@@ -58,8 +57,8 @@ pub(super) fn judge(path: &Path) -> Result<()> {
 /// Clock ticks per second in `/proc`: 100 on every Linux that runs programs (`USER_HZ`).
 const TICKS_PER_SECOND: u64 = 100;
 
-/// User and system time of this process: fields 14 and 15 of proc_pid_stat(5), counted behind the
-/// name in parentheses.
+/// Returns the user and system time of this process: fields 14 and 15 of proc_pid_stat(5), located
+/// from the end of the parenthesised command name.
 fn cpu_ms() -> Result<u64> {
     let stat = fs::read_to_string("/proc/self/stat")?;
     let (_, fields) = stat.rsplit_once(')').ok_or("no name in /proc/self/stat")?;

@@ -1,10 +1,10 @@
-//! The table of figures: every history of the table is made, read from its file and judged, each in
-//! a process of its own.
+//! Prints the benchmark table. Each history is generated into a file, then read and checked in a
+//! separate process.
 //!
-//! `cargo bench -p squall-checker --bench table` makes the whole table and takes some minutes and 1
-//! GB below the temporary folder; `-- C D` only some rows; `SQUALL_TABLE_OPERATIONS=1e6` cuts
-//! longer histories to that length. A wrong verdict fails, a missed goal does not: it depends on
-//! the machine.
+//! `cargo bench -p squall-checker --bench table` prints the whole table, which takes a few minutes
+//! and 1 GB in the temporary directory. `-- C D` selects rows, and `SQUALL_TABLE_OPERATIONS=1e6`
+//! caps the length of the histories. A wrong verdict fails the benchmark; a missed goal does not,
+//! as timing depends on the machine.
 
 use std::env;
 use std::error::Error;
@@ -25,7 +25,7 @@ mod simulate;
 use self::cases::{Case, cases};
 use self::judge::{Figures, judge};
 
-/// The processes' tasks: a case's name and a file follow `make`, a file follows `judge`.
+/// Child process tasks: `GENERATE_TASK` takes a case name and a file, `CHECK_TASK` takes a file.
 const MAKE: &str = "make-history";
 const JUDGE: &str = "judge-history";
 
@@ -41,7 +41,8 @@ fn main() -> Result<ExitCode> {
     }
 }
 
-/// Makes a case's file; says whether its fault is certain.
+/// Writes a case's history file. Prints its length and whether its fault is certain to be
+/// observable.
 fn make(name: &str, path: &Path) -> Result<()> {
     let case = cases().into_iter().find(|case| case.name == name).ok_or("no such case")?;
     let mut flags = case.flags;
@@ -79,7 +80,7 @@ fn table(words: &[&str]) -> Result<ExitCode> {
             continue;
         }
         let row = row(&case, &folder.join("history.jsonl"));
-        // The row's file is large: the next one must find room.
+        // History files are large, so free the space before generating the next one.
         fs::remove_file(folder.join("history.jsonl"))?;
         let row = row?;
         writeln!(out, "{}", row.text)?;
@@ -98,7 +99,6 @@ fn table(words: &[&str]) -> Result<ExitCode> {
 
 struct Row {
     text: String,
-    /// Whether the verdict is the one expected.
     right: bool,
 }
 

@@ -1,6 +1,6 @@
-//! Isolation levels of simulated histories: how long, how much memory, and how often the answer is
-//! unknown. `cargo bench -p squall-checker --bench transactions` makes the table of
-//! docs/benchmarks.md; a number as argument is the most transactions.
+//! Benchmarks isolation checking on simulated histories: time, memory and the share of unknown
+//! results. `cargo bench -p squall-checker --bench transactions` prints the table of
+//! docs/benchmarks.md; a numeric argument caps the number of transactions.
 
 #![allow(clippy::print_stdout, reason = "a benchmark prints its table")]
 
@@ -11,7 +11,7 @@ use std::time::Instant;
 use simulate::{Size, Store, Work, simulate};
 use squall_checker::transactions::{Level, Levels, Options, scan};
 
-/// How many histories with blind writes are tried for the share of unknown answers.
+/// Number of blind-write histories sampled to measure the share of unknown results.
 const TRIED: u64 = 200;
 
 fn main() {
@@ -33,7 +33,7 @@ fn main() {
     unknown();
 }
 
-/// One history, from its lines to all levels.
+/// Parses one simulated history, checks all isolation levels and prints a table row.
 fn row(n: usize, name: &str, store: Store, work: Work) {
     let size = Size { transactions: n, clients: 20, keys: 10, writes_per_key: 64 };
     let lines = simulate(store, work, size, 1);
@@ -49,7 +49,8 @@ fn row(n: usize, name: &str, store: Store, work: Work) {
     );
 }
 
-/// 1,000 transactions of 20 clients on 10 keys that live as long as the history, written blindly.
+/// Prints how often a level stays undecided for 1,000 blind-write transactions of 20 clients on 10
+/// keys that are never retired.
 fn unknown() {
     let size = Size { transactions: 1_000, clients: 20, keys: 10, writes_per_key: u32::MAX };
     for store in [Store::Serial, Store::Snapshot] {
@@ -72,7 +73,7 @@ fn proc(file: &str) -> String {
     std::fs::read_to_string(file).unwrap_or_default()
 }
 
-/// CPU time of this process, in seconds, from the fields 14 and 15 of its `stat`.
+/// Returns the CPU time of this process in seconds, from fields 14 and 15 of `/proc/self/stat`.
 fn cpu_s() -> f64 {
     let stat = proc("/proc/self/stat");
     let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();

@@ -1,7 +1,9 @@
-//! Stores that keep exactly one isolation level, as histories in lines of JSON.
+//! Simulates stores that provide exactly one isolation level, and writes their histories as JSON
+//! lines.
 //!
-//! Clients take turns at random. Each asks for a transaction, the store runs it at one moment or takes
-//! a snapshot and commits later, and the answer comes some turns after that.
+//! Clients take steps in random order. A client invokes a transaction, the store either runs it
+//! atomically or takes a snapshot and commits later, and the response arrives some steps after
+//! that.
 
 use std::collections::HashMap;
 use std::fmt::Write;
@@ -9,36 +11,34 @@ use std::fmt::Write;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-/// What the store keeps.
+/// The isolation level of the simulated store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Store {
     /// Transactions run one after the other.
     Serial,
-    /// Each sees what was there when it began, and of two that write a key at the same time one fails.
+    /// Snapshot isolation: of two concurrent writers of a key, the first to commit wins.
     Snapshot,
 }
 
-/// What transactions do.
+/// The way in which simulated transactions write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Work {
     /// Appends to lists.
     Append,
-    /// Writes registers without a look at them.
+    /// Writes registers blindly, without reading them first.
     Write,
     /// Reads each register before it is written.
     Update,
 }
 
-/// How much of it.
+/// The dimensions of a simulated history.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Size {
-    /// Transactions.
     pub(crate) transactions: usize,
-    /// Clients.
     pub(crate) clients: usize,
-    /// Keys that are used at the same time.
+    /// Number of keys in use at any one time.
     pub(crate) keys: usize,
-    /// Writes to a key before another one takes its place.
+    /// Number of writes after which a key is replaced by a new one.
     pub(crate) writes_per_key: u32,
 }
 
@@ -51,7 +51,7 @@ enum Part {
 enum State {
     Idle,
     Asked,
-    /// With the newest commit of its snapshot.
+    /// Holds the number of the latest commit in the transaction's snapshot.
     Running(u64),
     Done(&'static str),
 }
@@ -63,7 +63,7 @@ struct Client {
     seen: Vec<String>,
 }
 
-/// The lines of a history.
+/// Simulates a store and returns its history as JSON lines.
 pub(crate) fn simulate(store: Store, work: Work, size: Size, seed: u64) -> String {
     let mut chance = ChaCha8Rng::seed_from_u64(seed);
     let mut lines = String::new();
@@ -149,7 +149,7 @@ pub(crate) fn simulate(store: Store, work: Work, size: Size, seed: u64) -> Strin
     }
 }
 
-/// What each read of a transaction sees, its own writes included.
+/// Returns the result of each read of a transaction as JSON, taking its own writes into account.
 fn seen(
     parts: &[Part],
     held: &HashMap<u32, Vec<(u64, u32)>>,

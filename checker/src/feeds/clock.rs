@@ -1,24 +1,24 @@
-//! The times of operations and of feed lines on one axis.
+//! Maps the timestamps of operations and of feed events to one time axis.
 //!
-//! Every upper bound includes the error of the history's clock, so the rules compare times directly.
+//! Every upper bound includes the history's clock error, so the rules can compare times directly.
 
 use crate::history::History;
 use crate::history::feeds::{End, Item, Opening};
 use crate::history::moments::Moments;
 use crate::history::operation::{Operation, Outcome};
 
-/// The upper bound of something that may happen at any later time, or never.
+/// Upper time bound of a change that may take effect arbitrarily late, or never.
 pub(super) const NEVER: u64 = u64::MAX;
 
-/// After so long without a word, what a healthy store owes has come: etcd and PostgreSQL need
-/// milliseconds.
+/// Idle time after which a healthy store must have delivered every pending event. etcd and
+/// PostgreSQL need milliseconds.
 const WAITED_MS_MIN: u64 = 5_000;
 
 #[derive(Clone, Copy)]
 pub(super) struct Clock<'a> {
     moments: &'a Moments,
     error_ns: u64,
-    /// False if the operations are ordered by their lines, so that the file's times mean nothing.
+    /// False if operations are ordered by line, which makes the file's timestamps meaningless.
     pub(super) uses_file_times: bool,
 }
 
@@ -38,36 +38,37 @@ impl<'a> Clock<'a> {
         self.uses_file_times.then(|| time_ns.saturating_add(self.error_ns))
     }
 
-    /// The earliest time at which an operation took effect.
+    /// Returns the earliest time at which `operation` can have taken effect.
     pub(super) fn invoked(self, operation: &Operation) -> u64 {
         self.operation_time(operation.invoked_ns)
     }
 
-    /// The latest time at which an operation took effect.
+    /// Returns the latest time at which `operation` can have taken effect, or [`NEVER`].
     pub(super) fn returned(self, operation: &Operation) -> u64 {
         let returned_ns = operation.returned_ns().filter(|_| operation.outcome != Outcome::Unknown);
         returned_ns.map_or(NEVER, |ns| self.operation_time(ns).saturating_add(self.error_ns))
     }
 
-    /// The latest time at which the change of an event took effect.
+    /// Returns the event's arrival time, by which its change must have taken effect.
     pub(super) fn arrived(self, item: &Item) -> u64 {
         self.feed_time(item.time_ns).unwrap_or(NEVER)
     }
 
-    /// When the store confirmed an opening, and its revision at that time.
+    /// Returns the time at which the store confirmed the subscription, and its revision then.
     pub(super) fn opened_at(self, opening: &Opening) -> Option<(u64, i64)> {
         let (time_ns, revision) = opening.opened?;
         self.feed_time(time_ns).zip(revision)
     }
 
-    /// The time after which an opening owes every change, whatever its revision.
+    /// Returns the time after which the subscription must deliver every change, of any revision.
     pub(super) fn owes_after(self, opening: &Opening) -> Option<u64> {
         let (time_ns, revision) = opening.opened.filter(|_| opening.filter.is_some())?;
         let is_past = |from: i64| revision.is_some_and(|at| from <= at.saturating_add(1));
         self.feed_time(time_ns).filter(|_| opening.from.is_none_or(is_past))
     }
 
-    /// The end of an opening after which nothing more was to come, and since when it was silent.
+    /// If the subscription ended idle for long enough to check liveness, returns its end and the
+    /// time at which it became idle.
     pub(super) fn silence(self, opening: &Opening) -> Option<(&End, u64)> {
         let end = opening.closed.as_ref().filter(|_| self.uses_file_times)?;
         let waited_ms = end.waited_ms.filter(|&ms| ms >= WAITED_MS_MIN)?;

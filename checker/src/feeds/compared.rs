@@ -1,15 +1,15 @@
-//! Feeds beside each other where events have no revisions: they show the same changes in the same
-//! order.
+//! Checks that feeds whose events have no revisions deliver the same changes in the same order.
 //!
-//! The opening that showed most is the reference. What another one showed of it must come in its
-//! order, and between two of them nothing may be missing that the filter allows.
+//! The subscription with the most events is the reference. Any other subscription must deliver the
+//! changes that both share in the reference's order, and must not skip a change between two of them
+//! that its filter allows.
 
 use super::context::{Context, compacted};
 use super::seen::Seen;
 use super::written::NONE;
 use super::{Broken, Rule, words};
 
-/// Adds what two feeds contradict each other in: of each opening the first.
+/// Records, for each subscription, its first disagreement with the reference subscription.
 pub(super) fn judge(context: &Context<'_>, all: &mut [Seen], broken: &mut Vec<Broken>) {
     for seen in all.iter_mut().filter(|_| context.allowed.per_key) {
         seen.unnumbered.sort_by_key(|&(write, _)| context.write(write).key);
@@ -32,13 +32,13 @@ pub(super) fn judge(context: &Context<'_>, all: &mut [Seen], broken: &mut Vec<Br
     }
 }
 
-/// The opening that showed most.
+/// The subscription with the most events, against which the others are compared.
 struct Reference<'a> {
     context: &'a Context<'a>,
     number: usize,
-    /// Its writes, each with its item.
+    /// The delivered writes in order, as (write index, item index).
     order: &'a [(u32, u32)],
-    /// The position of each write in that order, or [`NONE`].
+    /// Position of each write in `order`, or [`NONE`].
     positions: Vec<u32>,
 }
 
@@ -58,7 +58,7 @@ impl Reference<'_> {
             let position = position as usize;
             let Some((before, item_before)) = last.replace((position, item)) else { continue };
             let ends = [self.order[before].0, write].map(|write| context.write(write));
-            // The changes of one transaction have no order.
+            // The changes of one transaction may arrive in any order.
             if ends[0].operation == ends[1].operation
                 || context.allowed.scope(ends[0].key) != context.allowed.scope(ends[1].key)
             {

@@ -1,4 +1,4 @@
-//! What all rules on feeds share.
+//! Holds the data that all change feed rules share: the history, its writes and the guarantees.
 
 use super::clock::Clock;
 use super::promises::Allowed;
@@ -12,11 +12,11 @@ pub(super) struct Context<'a> {
     pub(super) written: Written<'a>,
     pub(super) allowed: Allowed,
     pub(super) clock: Clock<'a>,
-    /// Whether clients sent operations again, so that one write may have taken effect twice.
+    /// Whether clients retried operations, so that one write may have taken effect twice.
     pub(super) has_retries: bool,
-    /// False if each key may count its own revisions.
+    /// False if each key may have its own revision counter.
     pub(super) has_global_revisions: bool,
-    /// The lowest revision at which a feed was opened: all later changes were recorded.
+    /// Lowest revision at which a subscription started. All later changes are in the history.
     recording_revision: Option<i64>,
 }
 
@@ -25,7 +25,7 @@ impl<'a> Context<'a> {
         let header = history.header.as_ref();
         let (allowed, clock) = (Allowed::from_header(header), Clock::new(history));
         let openings = &history.feeds.openings;
-        // One revision for several keys makes sense only if they share a counter.
+        // A revision that applies to several keys implies that they share a revision counter.
         let names_shared_revision = |opening: &Opening| {
             !matches!(opening.filter, Some(Filter::Key(_)))
                 && (opening.from.or(opened_revision(opening)).or(compacted(opening)).is_some()
@@ -54,8 +54,8 @@ impl<'a> Context<'a> {
         &self.history.feeds.openings[number]
     }
 
-    /// Whether an event may show a change from before the recording, if none that is newer came
-    /// before it.
+    /// Returns whether the event may report a change made before the history began, provided that
+    /// no newer change was delivered before it.
     pub(super) fn may_be_old(&self, opening: &Opening, item: &Item, found: Match) -> bool {
         let What::Event { key, value, .. } = item.what else { return false };
         let written = &self.written;
@@ -79,8 +79,8 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Whether an event is one from before the opening's start, which `at-least-once` allows at any
-    /// time.
+    /// Returns whether the event predates the subscription's first revision, which `at-least-once`
+    /// allows at any time.
     pub(super) fn is_redelivery(&self, opening: &Opening, item: &Item) -> bool {
         self.allowed.again
             && item.revision.zip(first_revision(opening)).is_some_and(|(it, first)| it < first)
@@ -91,14 +91,14 @@ fn opened_revision(opening: &Opening) -> Option<i64> {
     opening.opened?.1
 }
 
-/// The first revision that an opening owes.
+/// Returns the first revision that the subscription must deliver.
 pub(super) fn first_revision(opening: &Opening) -> Option<i64> {
     let has_begun = opening.opened.is_some() || !opening.items.is_empty();
     let first = opening.from.or_else(|| Some(opened_revision(opening)?.saturating_add(1)));
     first.filter(|_| has_begun && opening.filter.is_some())
 }
 
-/// The revision up to which an opening owes nothing, as the store had forgotten it.
+/// Returns the revision up to which the store had compacted, so that no events are required.
 pub(super) fn compacted(opening: &Opening) -> Option<i64> {
     opening.closed.as_ref()?.compacted
 }

@@ -1,5 +1,6 @@
-//! How much of the feeds was compared with what clients did: too little is not `VALID`, and the rest
-//! is listed in notes.
+//! Measures how many feed events could be compared with the clients' writes.
+//!
+//! If too few could, the verdict is not `VALID`. Uncompared events are listed in notes.
 
 use rustc_hash::FxHashMap;
 
@@ -10,7 +11,7 @@ use crate::finding::{RuleFinding, vacuous};
 use crate::history::feeds::{Item, What};
 use crate::verdict::Verdict;
 
-/// A number of events, and the first of them.
+/// A count of events, with the first event as an example.
 #[derive(Default, Clone, Copy)]
 struct Tally<'a> {
     count: usize,
@@ -27,17 +28,17 @@ impl<'a> Tally<'a> {
 #[derive(Default)]
 pub(super) struct Coverage<'a> {
     n_events: usize,
-    /// Events that were matched with writes.
+    /// Number of events that were matched to writes.
     n_matched: usize,
-    /// Events of keys that no client used.
+    /// Events on keys that no client used.
     foreign: Tally<'a>,
-    /// Events of keys with operations whose changes are not known.
+    /// Events on keys with operations whose effect is unknown, such as appends.
     opaque: Tally<'a>,
-    /// Events that no write explains: older than the recording, or else a violation.
+    /// Events that match no write: they either predate the history or are violations.
     unwritten: Tally<'a>,
-    /// Whether some event has a revision or a value that was written once.
+    /// Whether some event has a revision, or a value that was written exactly once.
     identifies_a_change: bool,
-    /// The first opening with events of a process that never showed a key of a client.
+    /// First non-empty subscription of a process that never received an event on a client's key.
     stranger: Option<usize>,
 }
 
@@ -77,13 +78,13 @@ impl<'a> Coverage<'a> {
         coverage
     }
 
-    /// Whether there are events and none has a key that a client used. Then the recorder probably
-    /// spells keys in two ways, and a write that is not found is not lost.
+    /// Returns whether there are events but none has a key that a client used. The recorder then
+    /// probably encodes keys in two ways, so a write without an event does not count as lost.
     pub(super) fn keys_match_nothing(&self) -> bool {
         self.n_events > 0 && self.foreign.count == self.n_events
     }
 
-    /// Why feeds that break no rule are not valid either.
+    /// Returns an inconclusive finding if too few events were compared to call the feeds valid.
     pub(super) fn undecided(&self, context: &Context<'_>) -> Option<RuleFinding> {
         let history = context.history;
         if self.n_events == 0 {
@@ -99,7 +100,7 @@ impl<'a> Coverage<'a> {
             let finding = RuleFinding::new(FEEDS, Verdict::Unknown, message);
             Some(finding.with_evidence(item.map(|item| words::item(context, item))))
         };
-        // A run may open feeds beside a workload of other objects, to compare them with each other.
+        // A run whose workload uses other objects may open feeds just to compare them.
         let is_recorded = history.is_recorded();
         if self.n_matched == 0 && !(is_recorded && feeds_overlap(context)) {
             let (why, item) = if let Some(operation) = context.written.names.opaque_for_all {
@@ -134,8 +135,8 @@ impl<'a> Coverage<'a> {
         unknown(message.to_owned(), None)
     }
 
-    /// What was judged and what was not. `n_unsearched` events match several writes and were not
-    /// part of a complete search.
+    /// Returns notes on which events were checked. `n_unsearched` counts the events that match
+    /// several writes and were not covered by a complete search.
     pub(super) fn notes(&self, context: &Context<'_>, n_unsearched: usize) -> Vec<String> {
         if self.n_events == 0 {
             return Vec::new();
@@ -178,7 +179,7 @@ impl<'a> Coverage<'a> {
 
 const OTHER_OPERATIONS: &str = "operations other than reads, writes and deletes";
 
-/// Whether two processes showed one change, so that they were compared with each other.
+/// Returns whether two processes received the same revision, so that their feeds were compared.
 fn feeds_overlap(context: &Context<'_>) -> bool {
     let openings = &context.history.feeds.openings;
     let mut first_shown_by: FxHashMap<i64, &str> = FxHashMap::default();

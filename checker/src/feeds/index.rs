@@ -1,17 +1,17 @@
-//! A hash table from a key and a value to the first write of them, in four bytes per slot.
+//! Implements a compact hash table from (key, value) to the first such write, at four bytes a slot.
 //!
-//! There is one lookup for each write and each event, and each is a cache miss: a general map with
-//! keys in its slots is four times as large. The bits of a slot that the write's number does not need
-//! hold a part of the hash, so that few collisions have to look at a write.
+//! Each write and each event needs one lookup, and each lookup is a cache miss. A general map that
+//! stores keys in its slots would be four times as large. The bits of a slot that the write index
+//! does not need hold part of the hash, so that few collisions have to load a write.
 
 use super::written::Write;
 use crate::history::feeds::Content;
 
-/// Lookups that are prefetched together.
+/// Number of lookups that are prefetched together.
 pub(super) const BATCH: usize = 64;
 
 pub(super) struct WriteIndex {
-    /// 0 if empty; else hash bits, and below them one more than the number of a write.
+    /// A slot is 0 if empty; otherwise it has hash bits above and the write index plus one below.
     slots: Vec<u32>,
     number_mask: u32,
 }
@@ -29,7 +29,7 @@ impl WriteIndex {
         std::hint::black_box(lookups.take(BATCH).map(slot).fold(0, |all, slot| all | slot));
     }
 
-    /// The write, or the empty slot for it and the hash bits to store there.
+    /// Returns the index of the matching write, or else the empty slot and the hash bits for it.
     #[inline]
     fn probe(&self, writes: &[Write], key: u32, value: Content) -> Result<u32, (usize, u32)> {
         let hash = hash(key, value);
@@ -57,7 +57,7 @@ impl WriteIndex {
         self.probe(writes, key, value).ok()
     }
 
-    /// Adds a write, and returns the first one with its key and value.
+    /// Inserts a write and returns the index of the first write with the same key and value.
     #[inline]
     pub(super) fn insert(&mut self, writes: &[Write], number: u32) -> u32 {
         let write = &writes[number as usize];

@@ -1,5 +1,4 @@
-//! The changes that any feed showed, in the order of their revisions, and what they say about the
-//! revisions of other writes.
+//! Merges the events of all feeds into revision order, and derives time bounds for each revision.
 
 use std::cell::OnceCell;
 
@@ -11,7 +10,7 @@ use super::written::Match;
 use super::{Broken, Rule, words};
 use crate::history::feeds::{Content, Item, Opening, What};
 
-/// An event that some feed showed.
+/// Reference to a delivered event that has a revision. Sorts by revision first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Event {
     pub(super) revision: i64,
@@ -32,7 +31,7 @@ impl Event {
         }
     }
 
-    /// The interval in which its change took effect.
+    /// Returns the time interval in which the event's change took effect.
     fn interval(&self, context: &Context<'_>) -> (u64, u64) {
         let arrived_ns = context.clock.arrived(self.item(context));
         match context.written.matches[self.opening as usize][self.item as usize] {
@@ -45,18 +44,18 @@ impl Event {
     }
 }
 
-/// One event for each revision of each key.
+/// The events of all feeds in revision order, with one event per revision and key.
 pub(super) struct Known {
     events: Vec<Event>,
     by_key: OnceCell<FxHashMap<u32, Vec<u32>>>,
-    /// For each event: the latest invocation up to it, and the earliest deadline from it on.
+    /// Per event: the latest invocation up to that event, and the earliest deadline from it on.
     bounds: Vec<(u64, u64)>,
-    /// The revisions of openings, each with the earliest time at which the store had reached it.
+    /// Start revisions of subscriptions, each with the time by which the store had reached it.
     opened: Vec<(i64, u64)>,
 }
 
 impl Known {
-    /// Also finds events on which two feeds differ.
+    /// Merges all feeds, and records a violation where two disagree on a key and revision.
     pub(super) fn new(context: &Context<'_>, broken: &mut Vec<Broken>) -> Known {
         let openings = &context.history.feeds.openings;
         let needs_bounds = |opening: &Opening| {
@@ -74,7 +73,7 @@ impl Known {
                 }
             }
         }
-        // Each opening is one sorted run, which the stable sort merges.
+        // Each subscription contributes one sorted run, and the stable sort merges the runs.
         events.sort();
         events.dedup_by_key(|event| (event.revision, event.key, event.opening));
         events.dedup_by(|event, first| {
@@ -109,20 +108,20 @@ impl Known {
         }
     }
 
-    /// A time after which every change has a higher revision than this one.
+    /// Returns a time after which every new change has a revision above `revision`.
     pub(super) fn reached_by_ns(&self, revision: i64) -> u64 {
         let event = self.bounds.get(self.events.partition_point(|it| it.revision < revision));
         let opened = self.opened.get(self.opened.partition_point(|it| it.0 < revision));
         event.map_or(NEVER, |it| it.1).min(opened.map_or(NEVER, |it| it.1))
     }
 
-    /// A time before which every change has this revision or a lower one.
+    /// Returns a time before which no change has a revision above `revision`.
     pub(super) fn not_passed_before_ns(&self, revision: i64) -> u64 {
         let count = self.events.partition_point(|it| it.revision <= revision.saturating_add(1));
         count.checked_sub(1).and_then(|last| self.bounds.get(last)).map_or(0, |it| it.0)
     }
 
-    /// Two changes whose revisions contradict their times, whichever openings showed them.
+    /// Finds two changes, from any feeds, whose revision order contradicts their real-time order.
     pub(super) fn revisions_against_time(&self, context: &Context<'_>) -> Option<Broken> {
         let is_crossed = |&next: &usize| {
             self.events[next - 1].revision < self.events[next].revision
@@ -153,7 +152,7 @@ impl Known {
         })
     }
 
-    /// The events of one key, or all, from a revision up to another one.
+    /// Returns the events with revisions in `first..=last`, for one key or for all keys.
     pub(super) fn between(
         &self,
         key: Option<u32>,
@@ -181,7 +180,7 @@ impl Known {
     }
 }
 
-/// Two openings whose first events of one key and revision differ.
+/// Returns a violation if two feeds' first events for one key and revision differ in value.
 fn contradiction(context: &Context<'_>, first: &Event, other: &Event) -> Option<Broken> {
     let values = [first.value(context), other.value(context)];
     let may_be_rewritten = match context.written.is_compared(first.key) {

@@ -1,4 +1,5 @@
-//! The rules on what an opening did not show, beside the writes and all other feeds.
+//! Finds changes that a subscription failed to deliver, by comparing it with the clients' writes
+//! and with all other feeds.
 
 use rustc_hash::FxHashMap;
 
@@ -11,7 +12,7 @@ use super::written::{LatestTwo, Match, NONE, Write};
 use super::{Broken, Rule, windows, words};
 use crate::history::feeds::{Filter, Opening, What};
 
-/// For each key, the latest times at which its writes may have taken effect. Only coalescing needs it.
+/// Returns the two latest write deadlines of each key. Empty unless feeds may coalesce changes.
 pub(super) fn last_writes(context: &Context<'_>) -> Vec<LatestTwo> {
     if !context.allowed.coalesced {
         return Vec::new();
@@ -23,7 +24,7 @@ pub(super) fn last_writes(context: &Context<'_>) -> Vec<LatestTwo> {
     by_key
 }
 
-/// One opening beside all others.
+/// Checks one subscription for missing events.
 pub(super) struct Missing<'a> {
     pub(super) context: &'a Context<'a>,
     pub(super) number: usize,
@@ -50,16 +51,16 @@ impl<'a> Missing<'a> {
         self.seen.progress(self.context.allowed.scope(key))
     }
 
-    /// The key of a feed of one key, if any event has it.
+    /// Returns the key of a single-key subscription, if any event has that key.
     fn only_key(&self) -> Option<u32> {
         let Some(Filter::Key(key)) = &self.opening().filter else { return None };
         self.context.history.feeds.keys.find(key).map(|key| key as u32)
     }
 
-    /// An event that another feed showed, between what this one showed.
+    /// Finds an event that another feed delivered and that this subscription skipped.
     pub(super) fn by_revision(&self) -> Option<Broken> {
         let (context, opening, seen) = (self.context, self.opening(), self.seen);
-        // Without a word of the store, everything after the first event is owed.
+        // If the start revision is unknown, every change after the first event is required.
         let first_owed = |progress: &Progress| {
             let first = first_revision(opening)
                 .or(progress.lowest_revision.map(|it| it.saturating_add(1)))?;
@@ -71,12 +72,12 @@ impl<'a> Missing<'a> {
         let complete = |key: u32| seen.complete_up_to(context.allowed.scope(key));
         let is_passed =
             |event: &Event| complete(event.key).is_some_and(|it| event.revision <= it.0);
-        // After a long silence also what came elsewhere before it.
+        // After a long idle period, events that other feeds delivered before it are required too.
         let silent_ns = context.clock.silence(opening).map(|(_, from_ns)| from_ns);
         let is_overdue = |event: &Event| {
             silent_ns.is_some_and(|from_ns| context.clock.arrived(event.item(context)) < from_ns)
         };
-        // A later change of the key may have replaced it.
+        // With coalescing, a later change of the same key may replace an event.
         let mut last_revisions: FxHashMap<u32, i64> = FxHashMap::default();
         if context.allowed.coalesced {
             silent_ns?;
@@ -140,8 +141,9 @@ impl<'a> Missing<'a> {
         })
     }
 
-    /// A write that began after the opening or after one that was shown, and was over before another
-    /// one began that was shown, before a bookmark, or before the final silence.
+    /// Finds an undelivered write that real-time order requires. Such a write was invoked after the
+    /// subscription started or a delivered write completed. It completed before a delivered write
+    /// was invoked, before a bookmark, or before the final idle period.
     pub(super) fn by_time(&self) -> Option<Broken> {
         let (context, opening, seen) = (self.context, self.opening(), self.seen);
         let before_first = first_revision(opening).map(|first| first.saturating_sub(1));
@@ -161,7 +163,7 @@ impl<'a> Missing<'a> {
         let span_of =
             |key| if context.allowed.per_key { span(&self.progress(key)) } else { widest };
 
-        // For each key, the latest time at which a change that was shown took effect.
+        // For each key, the latest time at which a delivered change can have taken effect.
         let mut shown_ns: FxHashMap<u32, u64> = FxHashMap::default();
         for window in seen.windows.iter().filter(|_| context.allowed.coalesced) {
             let latest_ns = shown_ns.entry(window.key).or_default();
@@ -205,13 +207,14 @@ impl<'a> Missing<'a> {
         };
         let write =
             context.write(lost.or_else(|| windows::write_without_event(context, seen, ambiguous))?);
-        // With coalescing, a change that the feed has passed may only be waiting for a later one.
+        // With coalescing, a skipped change may just be waiting to be merged into a later one.
         let may_wait = context.allowed.coalesced
             && self.last_writes[write.key as usize].without(write.by_ns) >= Some(write.after_ns);
         self.lost(write, write.by_ns < span_of(write.key).1 && !may_wait)
     }
 
-    /// `is_passed` says that the feed went on to later changes; otherwise it fell silent.
+    /// Builds the violation for an undelivered write. `is_passed` is true if the feed went on to
+    /// later changes (safety), and false if it went idle (liveness).
     fn lost(&self, write: &Write, is_passed: bool) -> Option<Broken> {
         let (context, opening) = (self.context, self.opening());
         let mut evidence = vec![words::operation(context, write.operation)];
@@ -247,7 +250,7 @@ impl<'a> Missing<'a> {
             _ => None,
         });
         let latest = self.progress(write.key).latest.map(|(_, item, other)| (item, other));
-        // The first that shows it: who reads the proof looks at both.
+        // Cite the first event that proves the loss, so that the reader can compare the two.
         evidence.push(match unique.chain(latest).find(is_later) {
             Some((item, later)) => {
                 let invoked_ns = context.operation(context.write(later).operation).invoked_ns;

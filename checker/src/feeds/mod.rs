@@ -1,22 +1,22 @@
-//! The rules on change feeds: nothing lost, doubled, invented or out of order.
+//! Checks that change feeds do not lose, duplicate, invent or reorder events.
 //!
 //! ```text
-//! steps, written, index   what clients wrote and when, and which writes an event may show
-//! sequence, seen          one opening: order, repetitions, bookmarks, transactions
-//! windows                 events that may show one of several writes
-//! known, missing          one opening beside the writes and all other feeds
-//! compared                openings beside each other, where events have no revisions
-//! search                  every order of a small history or key, if those rules find nothing
-//! coverage                what was compared with nothing
+//! steps, writes, index  collect the clients' writes and match events to them
+//! sequence, delivery    check one subscription: order, duplicates, bookmarks, transactions
+//! windows               check events that match several writes
+//! revisions, missing    compare one subscription with the writes and all other feeds
+//! agreement             compare subscriptions whose events have no revisions
+//! search                try every order of a small history or key, if those rules find nothing
+//! coverage              report the events that could not be compared with anything
 //! ```
 //!
-//! A store's word is never enough: an event counts as proved by a write that clients did, or by
-//! another feed. Revisions are compared with revisions, and times with times: a change that returned
-//! before another one began comes first in every feed. All rules but the search take almost linear
-//! time and check necessary conditions. docs/feeds.md has the rules with what they allow.
+//! The store is not trusted: an event must be confirmed by a client's write or by another feed.
+//! Revisions are compared with revisions, and times with times: a change that completed before
+//! another was invoked comes first in every feed. All rules but the search take almost linear time
+//! and check necessary conditions. docs/feeds.md lists the rules and what they allow.
 //!
-//! Sources: etcd's guarantees of watches (ordered, unique, reliable, atomic, resumable, bookmarkable),
-//! <https://etcd.io/docs/v3.6/learning/api_guarantees/>.
+//! Sources: etcd's guarantees of watches (ordered, unique, reliable, atomic, resumable,
+//! bookmarkable), <https://etcd.io/docs/v3.6/learning/api_guarantees/>.
 
 mod clock;
 mod compared;
@@ -47,20 +47,20 @@ use crate::history::History;
 use crate::sorting::LightSort as _;
 use crate::verdict::Verdict;
 
-/// Name of the rule, and the field of a header that says what its feeds do not promise.
+/// Name of the change feed rule, and of the header field that relaxes the feed guarantees.
 pub(crate) const FEEDS: &str = "feeds";
 
-/// A broken rule.
+/// A violation of a change feed guarantee.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Broken {
     rule: Rule,
-    /// One sentence.
+    /// One-sentence description of the violation.
     message: String,
-    /// The lines that prove it.
+    /// Descriptions of the history lines that prove the violation.
     evidence: Vec<String>,
 }
 
-/// The rules, in the order in which they are told: what one event shows comes first.
+/// Kinds of violation in reporting order, starting with those that a single event proves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rule {
     Invented,
@@ -74,17 +74,18 @@ enum Rule {
     NeverCame,
 }
 
-/// What the rules say of the feeds of a history.
+/// Result of checking the change feeds of a history.
 #[derive(Debug, Default)]
 pub(crate) struct JudgedFeeds {
-    /// One for each broken rule, and one if too little could be compared.
+    /// One finding per violated rule, plus one if too few events could be compared.
     pub(crate) findings: Vec<RuleFinding>,
-    /// What was judged and what was not, one sentence each.
+    /// One-sentence notes on which events were checked and which were not.
     pub(crate) notes: Vec<String>,
 }
 
-/// Judges the feeds of a history. `reads_hold` says that what clients read is linearizable, as the
-/// store promises. `restless` is why a store may need long in the end although it is healthy.
+/// Checks the change feeds of a history. `trust_reads` means that the reads are linearizable, as
+/// the store guarantees. `liveness_excuse` is a reason why a healthy store may be slow at the end
+/// of the run; it turns a liveness violation into an unknown verdict.
 pub(crate) fn judge(history: &History, reads_hold: bool, restless: Option<&str>) -> JudgedFeeds {
     if history.feeds.openings.is_empty() {
         return JudgedFeeds::default();
@@ -107,7 +108,7 @@ pub(crate) fn judge(history: &History, reads_hold: bool, restless: Option<&str>)
     JudgedFeeds { findings, notes: coverage.notes(&context, n_unsearched) }
 }
 
-/// What the rules without a search find, and what each opening showed.
+/// Applies every rule but the search. Returns the violations and each subscription's delivery log.
 fn apply_fast_rules(context: &Context<'_>, coverage: &Coverage<'_>) -> (Vec<Broken>, Vec<Seen>) {
     let mut broken = Vec::new();
     let known = Known::new(context, &mut broken);
@@ -121,7 +122,7 @@ fn apply_fast_rules(context: &Context<'_>, coverage: &Coverage<'_>) -> (Vec<Brok
         let missing =
             Missing { context, number, seen: &seen, known: &known, shown: &shown, last_writes };
         let by_time = || if coverage.keys_match_nothing() { None } else { missing.by_time() };
-        // One event in the wrong position leaves its write without an event, too.
+        // A misplaced event also leaves its write without an event; do not report both.
         let has_misplaced_event = broken.len() > n_broken;
         let unexplained = windows::event_without_write(context, number, &seen)
             .filter(|_| !has_misplaced_event && !context.has_retries);
@@ -135,9 +136,9 @@ fn apply_fast_rules(context: &Context<'_>, coverage: &Coverage<'_>) -> (Vec<Brok
     (broken, all)
 }
 
-/// One finding for each rule that is broken.
+/// Returns one finding per violated rule, based on the first violation of that rule.
 fn findings(mut broken: Vec<Broken>, restless: Option<&str>) -> Vec<RuleFinding> {
-    // Stable: of one rule the first.
+    // The sort is stable, so the first violation of each rule stays first.
     broken.light_sort_by_key(|broken| broken.rule);
     let mut findings: Vec<RuleFinding> = Vec::new();
     for same in broken.chunk_by(|one, other| one.rule == other.rule) {

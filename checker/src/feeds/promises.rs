@@ -1,4 +1,4 @@
-//! The words with which a header says what a store's feeds do not promise.
+//! Parses the header field that relaxes the delivery guarantees of a store's change feeds.
 
 use serde_json::Value;
 
@@ -9,17 +9,17 @@ const AT_LEAST_ONCE: &str = "at-least-once";
 const COALESCED: &str = "coalesced";
 const PER_KEY: &str = "per-key";
 
-/// Every word that a header may use. The first one relaxes nothing.
+/// All guarantee names that a header may use. The first, `exactly-once`, relaxes nothing.
 pub(crate) const WORDS: [&str; 4] = ["exactly-once", AT_LEAST_ONCE, COALESCED, PER_KEY];
 
-/// What a store's feeds do not promise.
+/// The ways in which a store's feeds may deviate from exactly-once, totally ordered delivery.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Allowed {
-    /// An event may come again.
+    /// An event may be delivered more than once.
     pub(super) again: bool,
-    /// Of several changes of a key the last one may be enough.
+    /// Several changes of a key may be merged, so that only the last is delivered.
     pub(super) coalesced: bool,
-    /// Only the changes of one key have an order.
+    /// Events are ordered only within each key.
     pub(super) per_key: bool,
 }
 
@@ -30,13 +30,13 @@ impl Allowed {
         Allowed { again: has(AT_LEAST_ONCE), coalesced: has(COALESCED), per_key: has(PER_KEY) }
     }
 
-    /// A number that is equal for keys whose events are ordered with each other.
+    /// Returns the ordering scope of `key`. Events are ordered only within one scope.
     pub(super) fn scope(self, key: u32) -> u32 {
         if self.per_key { key } else { 0 }
     }
 }
 
-/// The words in the header's field [`FEEDS`], which is a text or a list of texts.
+/// Returns the guarantee names in the header field [`FEEDS`], a string or a list of strings.
 pub(crate) fn words(header: &Header) -> Vec<String> {
     let split = |value: &Value| match value {
         Value::Null => Vec::new(),

@@ -1,4 +1,4 @@
-//! What one opening showed, as the rules on missing events need it.
+//! Records the events that one subscription delivered, indexed for the missing-event rules.
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
@@ -7,20 +7,20 @@ use super::context::Context;
 use super::windows::Window;
 use crate::history::feeds::Opening;
 
-/// How far the events of one scope, which are ordered with each other, have come. Items are named by
-/// their index in the opening.
+/// Delivery progress within one ordering scope. Items are identified by their index in the
+/// subscription.
 #[derive(Clone, Copy)]
 pub(super) struct Progress {
     pub(super) lowest_revision: Option<i64>,
-    /// With its item.
+    /// The highest delivered revision, with the index of its item.
     pub(super) highest_revision: Option<(i64, u32)>,
-    /// The latest invocation of a write that was shown, with its item and the write.
+    /// The delivered write that was invoked last, as (invocation time, item, write).
     pub(super) latest: Option<(u64, u32, u32)>,
-    /// The time by which the first change had taken effect.
+    /// Time by which the first delivered change had taken effect.
     pub(super) first_by_ns: u64,
-    /// The last event of a change that was certainly made during the recording.
+    /// Last item whose change was definitely made after the history began.
     pub(super) recorded: Option<u32>,
-    /// The operation of the last event whose write is known.
+    /// Operation of the last event that matched exactly one write.
     pub(super) operation: Option<u32>,
 }
 
@@ -39,28 +39,28 @@ impl Default for Progress {
 
 #[derive(Default)]
 pub(super) struct Seen {
-    /// Each revision with its key and its item. Sorted, but for what came late.
+    /// Events as (revision, key, item), sorted by revision. Out-of-order events are in `late`.
     sorted: Vec<(i64, u32, u32)>,
-    /// What came after a later revision.
+    /// Events that arrived after a higher revision, by (revision, key).
     late: FxHashMap<(i64, u32), u32>,
-    /// The keys of revisions that are too large to search through.
+    /// Index by (revision, key) for revisions with too many events to scan linearly.
     large: FxHashMap<(i64, u32), u32>,
-    /// The highest bookmark, with its item.
+    /// The highest bookmark, as (revision, item).
     pub(super) bookmark: Option<(i64, u32)>,
     pub(super) scopes: FxHashMap<u32, Progress>,
-    /// The keys of its events; only if its filter is unknown.
+    /// Keys of the delivered events. Filled only if the subscription's filter is unknown.
     pub(super) keys: FxHashSet<u32>,
-    /// When the change of each event took effect; only if some rule needs it.
+    /// Time window of each event's change. Filled only if some rule needs it.
     pub(super) windows: Vec<Window>,
-    /// The writes whose events have no revisions, each with its item.
+    /// Delivered writes whose events have no revision, as (write, item).
     pub(super) unnumbered: Vec<(u32, u32)>,
 }
 
-/// Most events of one revision that are searched one by one.
+/// Maximum number of events of one revision that are scanned linearly.
 const SCANNED_MAX: usize = 16;
 
 impl Seen {
-    /// The first item that showed this revision of a key.
+    /// Returns the first item that delivered `revision` of `key`.
     pub(super) fn find(&self, revision: i64, key: u32) -> Option<u32> {
         let from = self.sorted.partition_point(|&(seen, ..)| seen < revision);
         let same = self.sorted[from..].iter().take_while(|&&(seen, ..)| seen == revision);
@@ -69,13 +69,13 @@ impl Seen {
         found.map(|&(.., item)| item).or_else(|| elsewhere().copied())
     }
 
-    /// The first event after this revision.
+    /// Returns the first item with a revision above `revision`.
     pub(super) fn after(&self, revision: i64) -> Option<u32> {
         let index = self.sorted.partition_point(|&(seen, ..)| seen <= revision);
         self.sorted.get(index).map(|&(.., item)| item)
     }
 
-    /// Notes an event. Returns the item that showed this revision of the key before.
+    /// Records an event. Returns the earlier item with the same revision and key, if any.
     pub(super) fn insert(&mut self, revision: i64, key: u32, item: u32) -> Option<u32> {
         let highest = self.sorted.last().map(|&(highest, ..)| highest);
         if highest >= Some(revision)
@@ -95,7 +95,7 @@ impl Seen {
         None
     }
 
-    /// The same without what is kept for each event with a revision.
+    /// Drops the revision indexes and the windows, to save memory.
     pub(super) fn summary(self) -> Seen {
         let Seen { bookmark, scopes, keys, unnumbered, .. } = self;
         Seen { bookmark, scopes, keys, unnumbered, ..Seen::default() }
@@ -105,14 +105,15 @@ impl Seen {
         self.scopes.get(&scope).copied().unwrap_or_default()
     }
 
-    /// The revision up to which a scope is complete, with the item that says so. A feed may be cut
-    /// within a transaction, so its last revision need not be whole.
+    /// Returns the revision up to which `scope` is complete, and the item that proves it. A feed
+    /// may end in the middle of a transaction, so its last revision may be incomplete.
     pub(super) fn complete_up_to(&self, scope: u32) -> Option<(i64, u32)> {
         let highest = self.progress(scope).highest_revision;
         highest.map(|(revision, item)| (revision.saturating_sub(1), item)).max(self.bookmark)
     }
 
-    /// Whether the opening asked for a key. If no line says so, it asked for those that it showed.
+    /// Returns whether the subscription covers `key`. If its filter is unknown, it is assumed to
+    /// cover exactly the keys that it delivered.
     pub(super) fn watches(&self, context: &Context<'_>, opening: &Opening, key: u32) -> bool {
         match &opening.filter {
             Some(filter) => filter.allows(context.written.names.key_name(key)),

@@ -1,4 +1,4 @@
-//! The rules on the events of one opening: what came, how often, and in which order.
+//! Checks the events of one subscription for spurious, duplicate and out-of-order deliveries.
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
@@ -10,7 +10,7 @@ use super::written::{Match, NONE, Write};
 use super::{Broken, Rule, words};
 use crate::history::feeds::{Content, Item, Opening, What};
 
-/// For each write the last event that showed it, so that nothing is built anew for each opening.
+/// The last event that delivered each write. Shared by all subscriptions to avoid rebuilding it.
 pub(super) struct Shown(Vec<[u32; 2]>);
 
 impl Shown {
@@ -18,7 +18,7 @@ impl Shown {
         Shown(vec![[0; 2]; n_writes])
     }
 
-    /// The opening and the item.
+    /// Returns the (subscription, item) that last delivered `write`.
     pub(super) fn last(&self, write: u32) -> Option<(usize, u32)> {
         let [opening, item] = self.0[write as usize];
         Some((opening.checked_sub(1)? as usize, item))
@@ -29,7 +29,7 @@ impl Shown {
     }
 }
 
-/// An event of the opening.
+/// An event of the subscription under check, with the writes that it matches.
 #[derive(Clone, Copy)]
 struct Event {
     item: u32,
@@ -40,7 +40,7 @@ struct Event {
     found: Match,
 }
 
-/// Judges one opening, and returns what it showed.
+/// Checks the event sequence of one subscription, and returns its delivery log.
 pub(super) fn judge(
     context: &Context<'_>,
     number: usize,
@@ -82,16 +82,16 @@ struct Sequence<'a> {
     opening: &'a Opening,
     shown: &'a mut Shown,
     broken: &'a mut Vec<Broken>,
-    /// Whether events may come again, and not all have a revision that would tell.
+    /// Whether duplicates are allowed and some events lack the revision that would identify them.
     may_repeat_anything: bool,
     seen: Seen,
-    /// By key: the latest invocation of a read that saw what had come, that read, and the item.
+    /// Per key, the latest read of a delivered value, as (invocation time, read, item).
     reads: FxHashMap<u32, (u64, u32, u32)>,
-    /// The last item of each operation with several writes.
+    /// Last delivered item of each operation that has several writes.
     transactions: FxHashMap<u32, u32>,
-    /// The groups of which a write was shown.
+    /// Write groups from which a write has been delivered.
     groups: FxHashSet<u32>,
-    /// The events from before the recording.
+    /// Keys and values of the events that may predate the history.
     old: FxHashSet<(u32, Content)>,
 }
 
@@ -180,7 +180,7 @@ impl<'a> Sequence<'a> {
         words::change(self.context, event.key, event.value, event.revision)
     }
 
-    /// Adds a violation whose sentence begins with the feed's name.
+    /// Records a violation whose message is the feed's name followed by `detail`.
     fn report(&mut self, rule: Rule, what: String, evidence: Vec<String>) {
         let message = format!("{} {what}", words::feed(self.opening));
         self.broken.push(Broken { rule, message, evidence });
@@ -193,8 +193,8 @@ impl<'a> Sequence<'a> {
         }
     }
 
-    /// Whether an event with the key and revision of an earlier one is certainly no further change
-    /// of the same transaction.
+    /// Checks an event that has the same key and revision as item `before`. Returns true if it
+    /// definitely is not a further change of the same transaction.
     fn repeats_revision(&mut self, before: u32, event: Event) -> bool {
         let What::Event { value, .. } = self.item(before).what else { return false };
         let written = &self.context.written;
@@ -221,7 +221,7 @@ impl<'a> Sequence<'a> {
         true
     }
 
-    /// Notes that a write was shown. Returns whether this opening had shown it before.
+    /// Records the delivery of `write`. Returns whether this subscription had already delivered it.
     fn repeats_write(&mut self, event: Event, write: u32) -> bool {
         let context = self.context;
         let Some((opening, before)) = self.shown.last(write) else {
@@ -263,7 +263,7 @@ impl<'a> Sequence<'a> {
         }
     }
 
-    /// What revisions alone say of an event that is new.
+    /// Checks the revision of a new event against the bookmark, the start and earlier events.
     fn by_revision(&mut self, revision: i64, event: Event, progress: &Progress) {
         if let Some((bookmark, item)) = self.seen.bookmark.filter(|(it, _)| revision <= *it) {
             let what = format!(
@@ -315,14 +315,14 @@ impl<'a> Sequence<'a> {
         self.report(Rule::Invented, format!("delivered {}, {why}", self.change(event)), evidence);
     }
 
-    /// The rules on the first event of a write that is known.
+    /// Checks the first event of a uniquely matched write against real-time order and reads.
     fn by_write(&mut self, event: Event, number: u32, progress: &mut Progress) {
         let context = self.context;
         let write = context.write(number);
         if event.revision.is_none() {
             self.seen.unnumbered.push((number, event.item));
         }
-        // A change that had taken effect before another one began comes first.
+        // A change that took effect before another was invoked must be delivered first.
         if let Some((_, item, later)) = progress.latest.filter(|it| write.by_ns < it.0) {
             let what = format!(
                 "delivered changes out of order: {} took effect before another write was invoked, \
@@ -364,7 +364,7 @@ impl<'a> Sequence<'a> {
         }
     }
 
-    /// The changes of one transaction follow each other, in one message.
+    /// Checks that the changes of one transaction are consecutive and arrive in one message.
     fn by_transaction(&mut self, event: Event, write: &Write, progress: &Progress) {
         let Some(before) = self.transactions.insert(write.operation, event.item) else { return };
         let is_found_by_revision =

@@ -1,4 +1,4 @@
-//! Operations as reads and writes, with keys and values numbered as those of events are.
+//! Translates operations into reads and writes, using the same key and value IDs as feed events.
 
 use std::borrow::Cow;
 
@@ -11,22 +11,22 @@ use crate::history::parts::PARTS;
 use crate::history::value_text::REAL_NULL;
 use crate::history::values::ValueId;
 
-/// What an operation does to one key.
+/// The effect of an operation on one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     /// The key held this value.
     Read(Content),
-    /// The key held any other value: a compare-and-set was refused.
+    /// The key held some other value, as a compare-and-set mismatch proves.
     ReadOther(Content),
-    /// The key gets this value; null deletes it.
+    /// The key is set to this value. Null deletes it.
     Write(Content),
-    /// The key is not changed, and nothing was seen.
+    /// The key is neither changed nor observed.
     Nothing,
-    /// A change whose event cannot be predicted, such as an append.
+    /// A write whose event cannot be predicted, such as an append.
     Opaque,
 }
 
-/// Numbers names. Those that events have keep their numbers, and the others follow.
+/// Interns the strings that occur in no event. Its IDs start at `first`, after those of events.
 #[derive(Default)]
 struct Numbering {
     first: usize,
@@ -43,18 +43,18 @@ impl Numbering {
     }
 }
 
-/// Translates the operations of one history.
+/// Translates the operations of one history into per-key reads and writes.
 pub(super) struct Translator<'a> {
     history: &'a History,
     keys: Numbering,
     texts: Numbering,
-    /// The number of each of the history's keys.
+    /// Feed key ID for each key of the history.
     key_numbers: Vec<u32>,
-    /// What a key holds before any write.
+    /// Value of every key before its first write.
     pub(super) initial: Content,
-    /// Workloads that run side by side have keys of their own.
+    /// Whether the history combines several workloads, each of which has its own keys.
     pub(super) has_parts: bool,
-    /// The first operation that may have changed any key in an unknown way.
+    /// The first operation that may have changed any key unpredictably.
     pub(super) opaque_for_all: Option<&'a Operation>,
 }
 
@@ -96,7 +96,7 @@ impl<'a> Translator<'a> {
         of_events.map_or_else(|| self.keys.number(name), |key| key as u32)
     }
 
-    /// With `--init`, null stands for the initial value in operations, but not in events.
+    /// Converts a JSON value. With `--init`, null means the initial value in operations only.
     fn content_of_json(&mut self, json: &str) -> Content {
         let feeds = &self.history.feeds;
         match json {
@@ -115,8 +115,7 @@ impl<'a> Translator<'a> {
         }
     }
 
-    /// Appends the steps of an operation, each with its key. The writes of a failed operation are
-    /// among them.
+    /// Appends the operation's accesses to `out`, each with its key. Includes failed writes.
     pub(super) fn translate(&mut self, operation: &'a Operation, out: &mut Vec<(u32, Step)>) {
         let history = self.history;
         let function = history.function(operation);
@@ -157,7 +156,7 @@ impl<'a> Translator<'a> {
         out.push((key, step));
     }
 
-    /// False if the operation is not a list of known steps.
+    /// Appends the accesses of a transaction. Returns false unless all micro-operations are known.
     fn transaction(&mut self, operation: &Operation, out: &mut Vec<(u32, Step)>) -> bool {
         let history = self.history;
         let answer = operation.observed().filter(|_| operation.outcome == Outcome::Ok);

@@ -1,10 +1,10 @@
-//! Events that may show one of several writes: deletes, repeated values, and events without values.
+//! Checks events that match several writes: deletes, repeated values and events without a value.
 //!
-//! The events before and after such an event bound the time at which its change took effect. Each
-//! event needs a write of its own whose interval overlaps that window, and each write that is owed
-//! needs an event of its own. The windows of a feed never move backwards, so taking the write with
-//! the earliest deadline finds a matching if there is one (Glover, "Maximum matching in a convex
-//! bipartite graph", 1967).
+//! The neighbouring events bound the time window in which such an event's change took effect. Each
+//! event needs its own write whose interval overlaps that window, and each write that must be
+//! delivered needs its own event. The windows of a feed never move backwards, so greedily taking
+//! the write with the earliest deadline finds a matching if there is one (Glover, "Maximum matching
+//! in a convex bipartite graph", 1967).
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -17,26 +17,26 @@ use super::seen::Seen;
 use super::written::{NONE, Written};
 use super::{Broken, Rule, words};
 
-/// When the change of an event took effect.
+/// The time window in which the change of an event took effect.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Window {
     pub(super) after_ns: u64,
     pub(super) by_ns: u64,
     pub(super) item: u32,
     pub(super) key: u32,
-    /// The writes that it may show, or [`NONE`] if it shows a write that is in no group.
+    /// Group of the writes that match the event, or [`NONE`] if its write is in no group.
     pub(super) group: u32,
-    /// False if it may be a repetition or older than the recording, and so needs no write.
+    /// False if the event may be a duplicate or predate the history, and so needs no write.
     pub(super) is_new_change: bool,
 }
 
-/// The first write of a group that may have taken effect at this time or later.
+/// Returns the first write of `group` that may have taken effect at or after `from_ns`.
 pub(super) fn first_candidate(written: &Written<'_>, group: u32, from_ns: u64) -> Option<u32> {
     let group = &written.groups[group as usize];
     group.writes.get(group.latest_by_ns.partition_point(|&by_ns| by_ns < from_ns)).copied()
 }
 
-/// Bounds each window by those after it, and sorts the windows by group.
+/// Tightens each window's deadline using the later windows, then sorts the windows by group.
 pub(super) fn narrow(context: &Context<'_>, seen: &mut Seen) {
     let mut limits: FxHashMap<u32, u64> = FxHashMap::default();
     for window in seen.windows.iter_mut().rev() {
@@ -59,7 +59,7 @@ pub(super) fn narrow(context: &Context<'_>, seen: &mut Seen) {
     seen.windows.sort_by_key(|window| window.group);
 }
 
-/// Writes in the order of their invocations, of which those that have begun wait by deadline.
+/// An earliest-deadline-first queue that admits writes in invocation order.
 struct Waiting<'a> {
     written: &'a Written<'a>,
     not_begun: &'a [u32],
@@ -71,7 +71,7 @@ impl<'a> Waiting<'a> {
         Waiting { written, not_begun: writes, begun: BinaryHeap::new() }
     }
 
-    /// Takes the write with the earliest deadline among those that began by this time.
+    /// Pops the write with the earliest deadline among those invoked by `time_ns`.
     fn take(&mut self, by_ns: u64) -> Option<(u64, u32)> {
         while let [number, rest @ ..] = self.not_begun {
             let write = &self.written.writes[*number as usize];
@@ -85,7 +85,7 @@ impl<'a> Waiting<'a> {
     }
 }
 
-/// The first event of an opening for which no write is left.
+/// Finds the first event of a subscription for which no matching write is left.
 pub(super) fn event_without_write(
     context: &Context<'_>,
     number: usize,
@@ -123,7 +123,7 @@ pub(super) fn event_without_write(
     })
 }
 
-/// A write for which no event is left. `owed` are writes in groups, in the order of invocation.
+/// Finds a write for which no event is left. `required` has grouped writes in invocation order.
 pub(super) fn write_without_event(
     context: &Context<'_>,
     seen: &Seen,

@@ -1,19 +1,19 @@
-//! Feeds and their events in sentences.
+//! Formats feeds, events and operations for violation messages and evidence.
 
 use super::context::Context;
 use crate::escape::visible;
 use crate::history::feeds::{Content, Item, Opening, What};
 use crate::seconds::with_digits;
 
-/// Longest name or value in a sentence, in characters.
+/// Maximum length of a name or value in a message, in characters.
 const CHARS_MAX: usize = 60;
 
-/// `1 event`, `2 events`.
+/// Formats a count with its noun, such as `1 event` or `2 events`.
 pub(super) fn plural(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-/// `the feed of w1 on n2`.
+/// Names a subscription, such as `the change feed of w1 on n2`.
 pub(super) fn feed(opening: &Opening) -> String {
     let node = opening.node.as_ref().map(|node| format!(" on {}", visible(node, CHARS_MAX)));
     format!(
@@ -27,7 +27,7 @@ pub(super) fn key(context: &Context<'_>, key: u32) -> String {
     visible(context.written.names.key_name(key), CHARS_MAX)
 }
 
-/// `` `k3` = 17 at revision 12 ``.
+/// Formats a change, such as `` `k3` = 17 at revision 12 ``.
 pub(super) fn change(
     context: &Context<'_>,
     changed: u32,
@@ -46,7 +46,7 @@ pub(super) fn change(
     }
 }
 
-/// What an event or a bookmark says.
+/// Formats an event or a bookmark.
 pub(super) fn event(context: &Context<'_>, item: &Item) -> String {
     match item.what {
         What::Event { key, value, .. } => change(context, key, value, item.revision),
@@ -54,17 +54,17 @@ pub(super) fn event(context: &Context<'_>, item: &Item) -> String {
     }
 }
 
-/// The same with its line.
+/// Formats an event or a bookmark with its line number.
 pub(super) fn item(context: &Context<'_>, item: &Item) -> String {
     format!("line {}: {}", item.line, event(context, item))
 }
 
-/// The same with its line and time.
+/// Formats an event or a bookmark with its line number and arrival time.
 pub(super) fn arrival(context: &Context<'_>, arrived: &Item) -> String {
     format!("{} arrived at {}", item(context, arrived), with_digits(arrived.time_ns, 6))
 }
 
-/// What a client did, and when.
+/// Formats a client operation with its line number, invocation time and completion time.
 pub(super) fn operation(context: &Context<'_>, number: u32) -> String {
     let (history, operation) = (context.history, context.operation(number));
     let f = history.function(operation);

@@ -1,4 +1,4 @@
-//! What clients wrote and when it took effect, and which writes an event may show.
+//! Collects the clients' writes, bounds when each took effect, and matches feed events to them.
 
 use std::cell::OnceCell;
 
@@ -11,95 +11,95 @@ use crate::history::History;
 use crate::history::feeds::{Content, Item, What};
 use crate::history::operation::{Operation, Outcome};
 
-/// Stands for no operation or no group.
+/// Sentinel index for "no operation" or "no group".
 pub(super) const NONE: u32 = u32::MAX;
 
 /// A write or delete of one key by an operation that did not fail.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Write {
     pub(super) value: Content,
-    /// It took effect at this time or later.
+    /// Earliest time at which the write can have taken effect.
     pub(super) after_ns: u64,
-    /// It had taken effect by this time, as it returned or was read; [`NEVER`] if nobody knows.
+    /// Time by which the write had completed or been read, or [`NEVER`] if neither happened.
     pub(super) by_ns: u64,
     pub(super) key: u32,
-    /// Its index in the history's operations.
+    /// Index of the writing operation in the history.
     pub(super) operation: u32,
-    /// The operation that gives `by_ns`.
+    /// The operation whose completion determines `deadline_ns`.
     pub(super) confirmed_by: u32,
-    /// The read of its value that began last, or [`NONE`].
+    /// The last-invoked read that returned this write's value, or [`NONE`].
     pub(super) last_read: u32,
-    /// Its [`Group`], or [`NONE`].
+    /// Index of the write's [`WriteGroup`], or [`NONE`].
     pub(super) group: u32,
-    /// Whether an event with its key and value may show another change.
+    /// Whether an event with this key and value may also come from another change.
     pub(super) is_ambiguous: bool,
-    /// Whether its transaction changes the key again.
+    /// Whether the same transaction writes the key again later.
     pub(super) is_intermediate: bool,
-    /// Whether its transaction has other writes.
+    /// Whether the same transaction has other writes.
     pub(super) has_siblings: bool,
-    /// Whether it certainly causes an event if it takes effect.
+    /// Whether the write must produce an event if it takes effect.
     pub(super) causes_event: bool,
 }
 
-/// What an operation saw of a key before it changed anything.
+/// The value of a key that an operation observed before writing that key itself.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Read {
     pub(super) value: Content,
     pub(super) key: u32,
     pub(super) operation: u32,
-    /// False if the key held any value but this one.
+    /// False if the key is only known to differ from `value`.
     pub(super) is_equal: bool,
 }
 
-/// Writes of one key that events cannot tell apart, in the order of their invocations.
+/// Writes of one key whose events are indistinguishable, in invocation order.
 #[derive(Default)]
 pub(super) struct Group {
     pub(super) writes: Vec<u32>,
-    /// For each of them, the highest `by_ns` up to it.
+    /// Running maximum of `deadline_ns` over `writes`.
     pub(super) latest_by_ns: Vec<u64>,
 }
 
-/// How clients used a key.
+/// Summary of how the clients used one key.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct KeyUse {
     pub(super) is_used: bool,
     is_opaque: bool,
-    /// Whether one transaction writes it more than once.
+    /// Whether some transaction writes the key more than once.
     pub(super) is_rewritten: bool,
-    /// The group of all its writes, if some event of it has no value.
+    /// Group of all writes of the key, if one of its events has no value.
     pub(super) group: Option<u32>,
 }
 
-/// What an event shows.
+/// The writes that a feed item may correspond to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Match {
-    /// A bookmark, or a change of a key whose changes are not known.
+    /// A bookmark, or an event on a key whose writes are not known.
     Uncompared,
-    /// A value that nobody wrote to the key.
+    /// A value that no client wrote to the key.
     Unwritten,
-    /// This write and no other.
+    /// Exactly the write with this index.
     Unique(u32),
-    /// One of the writes of this group.
+    /// One of the writes in the group with this index.
     Among(u32),
 }
 
-/// All writes of a history.
+/// All writes and reads of a history, and the writes that each feed event matches.
 pub(super) struct Written<'a> {
     pub(super) names: Translator<'a>,
-    /// In the order of their invocations; those of a transaction in its order.
+    /// The writes in invocation order, and in program order within a transaction.
     pub(super) writes: Vec<Write>,
     pub(super) reads: Vec<Read>,
     pub(super) groups: Vec<Group>,
     pub(super) keys: Vec<KeyUse>,
-    /// For each opening, what each of its items shows.
+    /// The match of each item, indexed by subscription and then by item.
     pub(super) matches: Vec<Vec<Match>>,
-    /// The first failed operation that tried to write a value to a key.
+    /// The first failed operation that tried to write each (key, value).
     pub(super) failed: FxHashMap<(u32, Content), u32>,
     by_key: OnceCell<Vec<Vec<u32>>>,
 }
 
 impl<'a> Written<'a> {
-    /// `reads_hold` says that reads are linearizable, so that they tell when a write took effect.
+    /// Builds the table. With `trust_reads`, reads are linearizable and so bound a write's time.
     pub(super) fn new(history: &'a History, clock: Clock<'_>, reads_hold: bool) -> Written<'a> {
         let mut written = Written {
             names: Translator::new(history),
@@ -135,7 +135,7 @@ impl<'a> Written<'a> {
         let mut doubted: Vec<usize> = history.doubts.iter().map(|doubt| doubt.place).collect();
         doubted.sort_unstable();
         let mut steps = Vec::new();
-        // For each key, the operation that wrote it last and the number of that write.
+        // For each key, the operation that wrote it last and the index of that write.
         let mut last_writes: Vec<(u32, u32)> = Vec::new();
         for (number, operation) in (0..).zip(&history.operations) {
             steps.clear();
@@ -143,12 +143,12 @@ impl<'a> Written<'a> {
             self.keys.resize(self.names.key_count(), KeyUse::default());
             last_writes.resize(self.keys.len(), (NONE, 0));
             let is_txn = operation.key.is_none() && history.function(operation) == "txn";
-            // Beside other workloads, a transaction may have a weaker isolation level.
+            // In a combined workload, transactions may run at a weaker isolation level.
             let uses_reads = reads_hold && !(is_txn && self.names.has_parts);
             let is_doubted = doubted.binary_search(&(number as usize)).is_ok();
             let first = self.writes.len();
             for &(key, step) in &steps {
-                // A client program may keep the keys of transactions where its feeds do not look.
+                // A client may store transaction keys somewhere that its feeds do not watch.
                 let is_elsewhere =
                     is_recorded && is_txn && key as usize >= history.feeds.keys.len();
                 let usage = &mut self.keys[key as usize];
@@ -187,7 +187,7 @@ impl<'a> Written<'a> {
         self.keys.resize(self.names.key_count(), KeyUse::default());
     }
 
-    /// Finds the writes that events cannot tell apart.
+    /// Groups the writes whose events are indistinguishable, and returns an index of all writes.
     fn group(&mut self, history: &History) -> WriteIndex {
         for item in history.feeds.openings.iter().flat_map(|opening| &opening.items) {
             if let What::Event { key, value: Content::UNSTATED, .. } = item.what {
@@ -223,7 +223,7 @@ impl<'a> Written<'a> {
         index
     }
 
-    /// Whether an event with this value may be older than the recording although a client wrote it.
+    /// Returns whether an event with `value` may predate the history even if a client wrote it.
     pub(super) fn may_predate_recording(&self, value: Content) -> bool {
         [Content::Null, Content::UNSTATED, self.names.initial].contains(&value)
     }
@@ -276,8 +276,9 @@ impl<'a> Written<'a> {
         }
     }
 
-    /// Some stores send only the last change of a key in a transaction, so the others are owed only
-    /// if a feed shows such a change. A delete is owed only if the key certainly had a value.
+    /// Sets `causes_event`. Some stores send only a transaction's last change of each key, so
+    /// intermediate writes are required only if some feed delivered one. A delete is required only
+    /// if the key definitely had a value.
     fn decide_which_cause_events(&mut self) {
         let is_intermediate = |found: &Match| matches!(found, Match::Unique(write) if self.writes[*write as usize].is_intermediate);
         let sends_intermediate = self.keys.iter().any(|key| key.is_rewritten)
@@ -298,13 +299,13 @@ impl<'a> Written<'a> {
         }
     }
 
-    /// Those deletes of a key before which it may have been absent: no write certainly came before
-    /// them, or another delete may have come after the last such write.
+    /// Returns the deletes that may have found `key` absent: either no put definitely preceded
+    /// them, or another delete may have followed the last such put.
     fn deletes_of_possibly_absent(&self, key: u32, deletes: &[u32]) -> Vec<u32> {
         let write = |number: &u32| &self.writes[*number as usize];
         let puts = self.of_key(key).iter().map(write);
         let puts = puts.filter(|put| put.value != Content::Null && !put.is_intermediate);
-        // By `by_ns`, each with the latest invocation up to it.
+        // Puts sorted by deadline, each with the running maximum of the invocation times.
         let mut puts: Vec<(u64, u64)> = puts.map(|put| (put.by_ns, put.after_ns)).collect();
         puts.sort_unstable();
         for next in 1..puts.len() {
@@ -326,13 +327,13 @@ impl<'a> Written<'a> {
         deletes.iter().filter(may_be_absent).copied().collect()
     }
 
-    /// Whether clients used a key, and all that they did to it is understood.
+    /// Returns whether clients used `key`, and only with operations whose effect is known.
     pub(super) fn is_compared(&self, key: u32) -> bool {
         let usage = self.keys[key as usize];
         usage.is_used && !usage.is_opaque && self.names.opaque_for_all.is_none()
     }
 
-    /// The writes of one key, in the order of their invocations.
+    /// Returns the indices of the writes of `key`, in invocation order.
     pub(super) fn of_key(&self, key: u32) -> &[u32] {
         let by_key = self.by_key.get_or_init(|| {
             let mut by_key = vec![Vec::new(); self.keys.len()];
@@ -370,7 +371,7 @@ fn add_group(groups: &mut Vec<Group>) -> u32 {
     groups.len() as u32 - 1
 }
 
-/// The two highest of some times.
+/// The two latest timestamps added so far.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct LatestTwo([Option<u64>; 2]);
 
@@ -380,7 +381,7 @@ impl LatestTwo {
         self.0 = [first.max(Some(time_ns)), second.max(first.min(Some(time_ns)))];
     }
 
-    /// The highest of the others, given one of the times.
+    /// Returns the latest timestamp after removing one occurrence of `time_ns`.
     pub(super) fn without(self, time_ns: u64) -> Option<u64> {
         self.0[usize::from(self.0[0] == Some(time_ns))]
     }

@@ -1,14 +1,13 @@
-//! Entries become a history: put in order, given times, paired. What their values mean is found out
-//! afterwards ([`interpret`](super::interpret)).
+//! Assembles parsed entries into a history: sorts them, assigns times, and pairs invocations with
+//! completions. Values are interpreted later, in [`interpret`](super::interpret).
 //!
-//! The order of such a file is its index, or its lines where there is none (Jepsen: a precedes b
-//! exactly if a's completion has the smaller index). Our order is by time, with equal times
-//! concurrent, so every entry gets a time after the entry before it: its own if that is later, else
-//! one nanosecond more than the last; a file without times has one entry per microsecond.
-//! [`Moments`] keeps what the file said.
+//! Such a file is ordered by index, or by line if it has no indices (in Jepsen, a precedes b
+//! exactly if a's completion has the smaller index). Squall orders by time, with equal times
+//! concurrent, so times are made strictly increasing: an entry keeps its own time if that is later
+//! than the previous entry's, and otherwise gets one nanosecond more. A file without times gets one
+//! entry per microsecond. [`Moments`] keeps the original times.
 //!
-//! A file has two entries per operation, so what is kept of one is small: numbers, and names that
-//! are stored once.
+//! There are two entries per operation, so each is stored compactly, with interned names.
 
 use std::borrow::Cow;
 
@@ -33,11 +32,11 @@ use crate::history::vocabulary::reports_absence;
 use crate::history::{History, Mark};
 use crate::sorting::LightSort as _;
 
-/// The history of these entries.
+/// Builds a history from the entries of a file that has `lines` lines.
 ///
 /// # Errors
-/// With line, column and operation, if indices are partial or stand twice, or the entries
-/// contradict each other.
+/// If only some entries have an index, an index is duplicated, or the entries contradict each
+/// other. The error gives the line, column and operation.
 pub(super) fn history(
     entries: Vec<Entry>,
     lines: u64,
@@ -48,18 +47,18 @@ pub(super) fn history(
     assembly.finish(lines)
 }
 
-/// No number, index, time or name.
+/// Sentinels for an absent ID or column, and for an absent time or index.
 const NONE: u32 = u32::MAX;
 const NO_TIME: u64 = u64::MAX;
 
-/// What is kept of an entry. Names are places in the tables of its [`Assembly`].
+/// A compact form of an entry. Names are indices into the tables of the [`HistoryAssembler`].
 #[derive(Clone, Copy)]
 struct Step {
     index: u64,
     time_ns: u64,
-    /// A client's number, or the place of a name.
+    /// The client's process number, or the interned name if `is_named`.
     process: u64,
-    /// [`ValueId::NONE`] if the entry has none.
+    /// The entry's value, or [`ValueId::NONE`] if it has none.
     value: ValueId,
     line: u32,
     column: u32,
@@ -68,26 +67,26 @@ struct Step {
     key: u32,
     node: u32,
     error: u32,
-    /// The entry as a mark, if it may be one.
+    /// Index into `non_client_events`, if the entry may be a non-client event.
     mark: u32,
     kind: EventType,
     is_named: bool,
 }
 
-/// The entries so far.
+/// Collects the entries of a file and turns them into a history.
 pub(super) struct Assembly {
     mismatch_is_certain: bool,
     steps: Vec<Step>,
     values: ValueTable,
-    /// Functions, keys, nodes and actors.
+    /// Interned names of functions, keys, nodes and actors.
     names: Names,
-    /// Errors as JSON text.
+    /// Interned errors, as JSON text.
     errors: Names,
     marks: Vec<Event>,
-    /// Names that have invoked something.
+    /// Named processes that have invoked an operation.
     clients: FxHashSet<usize>,
     feeds: Feeds,
-    /// The other fields of clients' entries: the entry's number, the name, and the JSON text.
+    /// Extra fields of client entries, as (entry ordinal, name, JSON text).
     extra: Vec<(u32, String, String)>,
 }
 
@@ -106,15 +105,15 @@ impl Assembly {
         }
     }
 
-    /// How many entries there are.
+    /// Returns the number of entries added so far.
     pub(super) fn len(&self) -> usize {
         self.steps.len()
     }
 
-    /// Takes up the next entry of the file.
+    /// Adds the next entry of the file.
     ///
     /// # Errors
-    /// If its value is nested too deep, or there are too many.
+    /// If its value is nested too deeply, or there are too many entries.
     pub(super) fn take(&mut self, entry: Entry) -> Result<(), ReadError> {
         let at_entry = |kind| at((entry.line, entry.column, entry.place), kind);
         let too_many = || {
@@ -125,7 +124,7 @@ impl Assembly {
         let says_nothing = says_nothing(entry.kind, &entry.f);
         let is_absent = |(name, value): &(String, Form)| reports_absence(name, &json_of(value));
         let value = match &entry.value {
-            // What is not `ok` has seen nothing.
+            // A completion other than `ok` has observed nothing.
             _ if says_nothing => ValueId::NULL,
             _ if !entry.has_value && entry.extra.iter().any(is_absent) => ValueId::NULL,
             _ if !entry.has_value => ValueId::NONE,
@@ -158,8 +157,8 @@ impl Assembly {
             kind: entry.kind,
             is_named,
         };
-        // One that has invoked something is a client, unless it is a nemesis; only an `info` of it
-        // may be a mark.
+        // A named process that has invoked something is a client, unless it is the nemesis or
+        // harness. Only a client's `info` entries may be non-client events.
         let is_of_client = entry.kind != EventType::Info
             && self.clients.contains(&(process as usize))
             && !is_actor(&entry.process);
@@ -179,11 +178,11 @@ impl Assembly {
         Ok(())
     }
 
-    /// Takes up the operation that these bytes begin with if it is spelled as usual, and says how
-    /// long it is.
+    /// Tries the EDN fast path on the operation at the start of `bytes`. On success, adds the
+    /// operation and returns its length.
     ///
     /// # Errors
-    /// If there are too many.
+    /// If there are too many entries.
     pub(super) fn take_usual(
         &mut self,
         bytes: &[u8],
@@ -220,10 +219,10 @@ impl Assembly {
         Ok(Some(length))
     }
 
-    /// Takes a line of a change feed, as JSON.
+    /// Adds a change feed line, given as JSON text.
     ///
     /// # Errors
-    /// If it cannot be read.
+    /// If the line is malformed.
     pub(super) fn take_feed(&mut self, json: &str, line: u64) -> Result<(), ReadError> {
         self.feeds.take(json.as_bytes(), line).map(drop).map_err(|error| {
             let kind = ReadErrorKind::Operation(error.to_string());
@@ -231,8 +230,8 @@ impl Assembly {
         })
     }
 
-    /// The extra fields by their lines. Entries that share a line get one each, so that the fields of
-    /// one operation never count for another.
+    /// Builds the table of extra fields by line. Entries that share a line are renumbered, so that
+    /// one operation's fields are never attributed to another.
     fn extra_fields(&mut self) -> ExtraFields {
         let mut fields = ExtraFields::default();
         if self.extra.is_empty() {
@@ -253,9 +252,9 @@ impl Assembly {
         name.map_or(NONE, |name| self.names.intern(name) as u32)
     }
 
-    /// `[:mismatch 5]` is what our exports say of a refused compare-and-set; of any other error its
-    /// first word is its kind. Clients fail without a word for refused connections too, and Knossos
-    /// takes no failure for an observation.
+    /// Returns the entry's error as JSON. A failed compare-and-set without an error is a mismatch
+    /// only in Jepsen logs: clients also fail silently on refused connections, and Knossos treats
+    /// no failure as an observation.
     fn error(&self, entry: &Entry) -> Option<String> {
         let told = entry.error.as_ref().map(error_json).filter(|error| error != "null");
         let is_cas =
@@ -267,11 +266,11 @@ impl Assembly {
         }
     }
 
-    /// The history of a file with so many lines.
+    /// Builds the history of a file that has `lines` lines.
     ///
     /// # Errors
-    /// With line, column and operation, if indices are partial or stand twice, or the entries
-    /// contradict each other.
+    /// If only some entries have an index, an index is duplicated, or the entries contradict each
+    /// other. The error gives the line, column and operation.
     pub(super) fn finish(mut self, lines: u64) -> Result<History, ReadError> {
         let extra_fields = self.extra_fields();
         put_in_order(&mut self.steps)?;
@@ -349,12 +348,12 @@ fn put_in_order(steps: &mut [Step]) -> Result<(), ReadError> {
     }
 }
 
-/// Gives every entry a time after the one before it.
+/// Assigns strictly increasing times to the entries.
 struct Clock {
-    /// No entry has a time.
+    /// Whether no entry has a time, so that all times are synthesised.
     counts: bool,
     last_ns: Option<u64>,
-    /// The latest time that the file has given so far.
+    /// The latest timestamp in the file so far.
     latest_ns: u64,
     moved: Vec<(u64, u64)>,
     backwards: bool,
@@ -372,8 +371,8 @@ impl Clock {
     }
 
     fn next(&mut self, step: &Step) -> u64 {
-        // The step stands for the time that is missing everywhere; a single missing one is a
-        // nanosecond after the last.
+        // Without any times, entries are `STEP_NS` apart. A single missing time is one nanosecond
+        // after the previous entry.
         let step_ns = if self.counts { STEP_NS } else { 1 };
         let earliest_ns = self.last_ns.map_or(0, |last_ns| last_ns.saturating_add(step_ns));
         let told_ns = Some(step.time_ns).filter(|&time_ns| time_ns != NO_TIME);
@@ -406,7 +405,7 @@ fn is_actor(process: &Process) -> bool {
     matches!(process, Process::Named(name) if ACTORS.contains(&name.as_str()))
 }
 
-/// The id of a form's value.
+/// Interns an EDN form and returns its value ID.
 fn intern(values: &mut ValueTable, form: &Form) -> Result<ValueId, ReadErrorKind> {
     let simple = |form: &Form| match form {
         Form::Nil => Some(ValueId::NULL),
@@ -425,6 +424,8 @@ fn intern(values: &mut ValueTable, form: &Form) -> Result<ValueId, ReadErrorKind
     values.intern(&json_of(form)).map_err(too_deep)
 }
 
+/// Converts an EDN error to JSON. Squall exports a failed compare-and-set as `[:mismatch 5]`; for
+/// any other error, the first name is its kind.
 pub(super) fn error_json(error: &Form) -> String {
     let kind = |form: &Form| form.as_name().map(|name| serde_json::Value::from(name).to_string());
     if let Some((first, seen)) = error.as_pair()
@@ -439,8 +440,7 @@ pub(super) fn error_json(error: &Form) -> String {
     first.unwrap_or_else(|| "null".to_owned())
 }
 
-/// A line that is no operation, with everything it has. It gets its time when the entries are in
-/// order.
+/// Converts an entry to a non-client event with all its fields. The time is set after sorting.
 pub(super) fn mark(entry: Entry) -> Event {
     let value = |form: &Form| serde_json::from_str(&json_of(form)).unwrap_or_default();
     Event {

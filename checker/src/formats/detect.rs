@@ -1,4 +1,4 @@
-//! Which format a file has, by how it begins.
+//! Detects the format of a history file from its first bytes.
 
 use super::Format;
 use super::jepsen_log;
@@ -6,8 +6,8 @@ use super::text::has_prefix;
 use crate::history::binary::MAGIC;
 use crate::history::feeds::is_feed;
 
-/// The format of a file that begins so. What looks like nothing else is taken for our own, whose
-/// reader says what is wrong.
+/// Detects the format of a file that starts with `head`. Unrecognised input counts as Squall's own
+/// format, whose reader then reports the error.
 pub fn detect(head: &[u8]) -> Format {
     match Notation::of(head) {
         Notation::Binary => Format::Binary,
@@ -18,7 +18,7 @@ pub fn detect(head: &[u8]) -> Format {
     }
 }
 
-/// How a file is written, whatever it says.
+/// The surface syntax of a file, regardless of its field names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Notation {
     Binary,
@@ -29,7 +29,7 @@ pub(super) enum Notation {
 }
 
 impl Notation {
-    /// The notation of a file that begins so.
+    /// Detects the syntax of a file that starts with `head`.
     pub(super) fn of(head: &[u8]) -> Notation {
         if head.starts_with(&MAGIC) {
             return Notation::Binary;
@@ -42,7 +42,7 @@ impl Notation {
                 false => Notation::Json,
             },
             Some(b'{' | b'(' | b'#' | b'^') => Notation::Edn,
-            // A log's lines may begin with a time in brackets.
+            // Test for a log before `[`, since log lines may start with a bracketed timestamp.
             _ if jepsen_log::is_log(text) => Notation::JepsenLog,
             Some(b'[') => {
                 let inner = skip_comments(&text[1..]);
@@ -58,7 +58,7 @@ impl Notation {
         }
     }
 
-    /// The notation of a format.
+    /// Returns the syntax that `format` is written in.
     pub(super) fn of_format(format: Format) -> Notation {
         match format {
             Format::Binary => Notation::Binary,
@@ -69,7 +69,7 @@ impl Notation {
     }
 }
 
-/// Whether a file is a recording of ours from its first line on, which is read as it is.
+/// Returns whether the first line is a Squall header, so that the file needs no preprocessing.
 pub(super) fn has_header(head: &[u8]) -> bool {
     let line = head.split(|&byte| byte == b'\n').next().unwrap_or_default();
     line.starts_with(b"{")
@@ -77,8 +77,8 @@ pub(super) fn has_header(head: &[u8]) -> bool {
         && (line.ends_with(b"}") || line.len() == head.len())
 }
 
-/// What stands behind white space, commas and comments. A `#` begins a comment unless it stands
-/// before a form of EDN.
+/// Skips leading white space, commas and comments. `#` starts a comment unless it starts an EDN
+/// form.
 fn skip_comments(mut text: &[u8]) -> &[u8] {
     loop {
         let line = text.split(|&byte| byte == b'\n').next().unwrap_or_default();
@@ -112,7 +112,7 @@ fn json(head: &[u8]) -> Format {
     }
 }
 
-/// Porcupine's key-value files have a key in each of their operations, beside the value.
+/// Tells Porcupine's key-value files, which have a `:key` in each operation, from other EDN.
 fn edn(text: &[u8]) -> Format {
     let text = skip_comments(text);
     let end = text.iter().position(|&byte| byte == b'}').unwrap_or(text.len());

@@ -1,16 +1,16 @@
-//! Operations of etcd's robustness tests, `operations.json`, as reads and writes of its keys; and the
-//! watches of `watch.json` as feeds.
+//! Imports the reports of etcd's robustness tests: `operations.json` as reads and writes, and
+//! `watch.json` as change feeds.
 //!
 //! | request | becomes |
 //! |---|---|
 //! | range of one key, put, delete | `read`, `write`, `write` of null |
-//! | several keys at once | `txn`, which is one step |
-//! | put if a key was last changed at a revision | `cas` from the value that the file says was written then |
-//! | revoked lease | a `cas` of each key that was put with it, to null, of unknown outcome |
-//! | anything else that changes keys | an operation that no register has, so that its keys are unknown |
+//! | several keys at once | an atomic `txn` |
+//! | put conditional on a key's last revision | `cas` from the value that the file shows was written at that revision |
+//! | revoked lease | an indeterminate `cas` to null of each key that was put with the lease |
+//! | anything else that changes keys | an unsupported operation, so that its keys' verdict is unknown |
 //!
-//! A read of an old revision says nothing about the present, and a read that failed says nothing at
-//! all: they are counted and left out.
+//! Reads of an old revision and failed reads do not constrain the current state, so they are
+//! counted and omitted.
 
 mod moves;
 mod record;
@@ -28,14 +28,14 @@ use crate::history::error::{ReadError, ReadErrorKind};
 use crate::history::feeds::Feeds;
 use crate::history::{CutLine, History};
 
-/// Longest message about a line in characters: it may quote the line.
+/// Maximum length of an error message in characters, since it may quote the line.
 const ERROR_CHARS_MAX: usize = 200;
 
-/// Reads a whole file of one object a line.
+/// Reads an etcd report with one JSON object per line.
 ///
 /// # Errors
-/// With the line, if the source cannot be read, if a line is no operation, or if a client does two
-/// things at a time.
+/// If the source cannot be read, a line is not an operation, or a client has two operations
+/// pending. The error gives the line.
 pub(super) fn read(mut source: impl BufRead, findings: &Findings) -> Result<History, ReadError> {
     let mut records: Vec<(u64, Record)> = Vec::new();
     let (mut line, mut number) = (Vec::new(), 0);
@@ -47,7 +47,7 @@ pub(super) fn read(mut source: impl BufRead, findings: &Findings) -> Result<Hist
             break;
         }
         let text = line.trim_ascii();
-        // No operation has this field.
+        // Only watches have a `Responses` field.
         if memchr::memmem::find(text, b"\"Responses\"").is_some()
             && let Ok(watch) = serde_json::from_slice::<Watch>(text)
         {

@@ -1,23 +1,20 @@
-//! A history as EDN that Knossos and Elle accept: one operation per line, dense indices, sorted by
-//! time, invocations first.
+//! Exports a history as EDN for Knossos and Elle: one event per line, densely indexed, sorted by
+//! time with invocations first.
 //!
-//! What those readers are strict about (evidence: `knossos.history/complete`,
-//! `jepsen.independent`):
-//! - a `:fail` has its invocation's value; what a refused compare-and-set saw is told in `:error
-//!   [:mismatch 5]`;
-//! - keys are in the value, as tuples `[:k3 17]`, which Jepsen must be told (`independent/tuple`):
-//!   the text cannot;
-//! - an operation of the nemesis is two `:info`, one after the other, because they are paired by
-//!   alternation;
-//! - a process is single-threaded: where its completion and its next invocation have equal times,
-//!   the completion comes first;
-//! - an operation without completion has none, and an `:info` comes at the end, because its
-//!   operation is open until then;
-//! - numbers past 63 bits end in `N`.
+//! Those readers have strict requirements (see `knossos.history/complete`, `jepsen.independent`):
+//! - a `:fail` repeats its invocation's value, so the value that a failed compare-and-set saw goes
+//!   in `:error [:mismatch 5]`;
+//! - keys go in the value as tuples, `[:k3 17]`. The text cannot mark them as such, so the Jepsen
+//!   side must apply `independent/tuple`;
+//! - a nemesis operation is two consecutive `:info` lines, because they are paired by alternation;
+//! - a process is single-threaded, so at equal times its completion precedes its next invocation;
+//! - a pending operation has no completion, and `:info` completions come last, because their
+//!   operations remain concurrent with everything after them;
+//! - integers beyond 63 bits end in `N`.
 //!
-//! Knossos lets a read of nil pass whatever the register holds. Where "absent" shall be checked,
-//! say what stands for it ([`ExportOptions::absent`]) and give Knossos' model that value to begin
-//! with. Findings of the harness are no operations and are left out; so is what the header says.
+//! Knossos accepts a read of nil whatever the register holds. To check reads of absent keys, choose
+//! a stand-in value ([`ExportOptions::absent`]) and start Knossos' model with it. Harness findings
+//! and the header are not exported.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -32,14 +29,14 @@ use crate::history::operation::{Function, MISMATCH, Operation, Outcome};
 use crate::history::values::ValueId;
 use crate::history::{History, Mark};
 
-/// How to tell what EDN has no word for.
+/// Options for exporting a history as EDN.
 #[derive(Debug, Clone, Default)]
 pub struct ExportOptions {
-    /// What stands for the value of a register that was never written; nil if it is `None`.
+    /// The value that represents a register that was never written; nil if `None`.
     pub absent: Option<EdnValue>,
 }
 
-/// Writes a whole history.
+/// Writes `history` to `out` as EDN that Knossos and Elle accept.
 ///
 /// # Errors
 /// If `out` cannot be written.
@@ -50,7 +47,7 @@ pub fn write_edn(
 ) -> io::Result<()> {
     let absent = options.absent.as_ref().map_or(Form::Nil, |absent| absent.0.clone());
     let mut writer = Writer { history, absent, index: 0, last_ns: 0, out };
-    // What each process is doing, as far as it is written.
+    // The pending operation of each process in the output so far.
     let mut open: BTreeMap<u64, usize> = BTreeMap::new();
     for moment in moments(history) {
         match moment.what {
@@ -63,7 +60,8 @@ pub fn write_edn(
             }
             What::Completion(place) => {
                 let operation = &history.operations[place];
-                // Otherwise it was written before the next invocation of its process.
+                // If it is not pending, the completion was written before its process's next
+                // invocation.
                 if open.get(&operation.process) == Some(&place) {
                     open.remove(&operation.process);
                     writer.completion(operation)?;
@@ -81,14 +79,14 @@ pub fn write_edn(
     Ok(())
 }
 
-/// Something that gets a line, or two.
+/// An event to export, ordered by time. It becomes one line, or two for a nemesis action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Moment {
     time_ns: u64,
     what: What,
 }
 
-/// In the order of equal times; places in the history.
+/// An index into the history's operations or non-client events. The variant order breaks time ties.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum What {
     Invocation(usize),
@@ -168,7 +166,7 @@ impl<W: Write> Writer<'_, W> {
                 format!(", :error [:{MISMATCH} {}]", self.value(Function::Read, seen))
             }
             (Some(kind), _) => format!(", :error {}", name(kind)),
-            // With us it has compared; in EDN that must be said.
+            // In Squall, a failed `cas` without an error is a mismatch. EDN must state that.
             (None, None) if is_failed_cas => format!(", :error :{MISMATCH}"),
             (None, _) => String::new(),
         }
@@ -184,7 +182,7 @@ impl<W: Write> Writer<'_, W> {
         }
     }
 
-    /// What a register holds.
+    /// Converts a register value to EDN, replacing null with the `absent` value.
     fn scalar(&self, value: ValueId) -> Form {
         match value.integer() {
             Some(integer) => Form::Integer(integer),
@@ -206,7 +204,7 @@ impl<W: Write> Writer<'_, W> {
         let Some(stage) = mark.fault_stage() else {
             return self.line(*time, *kind, &actor, &name(f), &value, "");
         };
-        // Two lines at once, so that faults which overlap do not pair with each other.
+        // Write both lines together, so that overlapping faults are not paired with each other.
         let verb = match stage.stage {
             Stage::Applied => "start",
             Stage::Healed => "stop",
@@ -242,7 +240,7 @@ impl<W: Write> Writer<'_, W> {
     }
 }
 
-/// A keyword if Clojure reads it as one, else a string.
+/// Returns `name` as a keyword if Clojure can read it as one, and otherwise as a string.
 fn name(name: &str) -> Form {
     if is_keyword(name) { Form::Keyword(name.to_owned()) } else { Form::Text(name.to_owned()) }
 }

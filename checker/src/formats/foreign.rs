@@ -1,8 +1,8 @@
-//! What a file is that holds no history, and what to type instead.
+//! Recognises files that are not histories, and suggests a command to run instead.
 
 use crate::escape::visible;
 
-/// Files that are known by their first bytes.
+/// Magic bytes of known file types, each with its description and remedy.
 const BY_BYTES: [(&[u8], &str); 19] = [
     (
         b"SQLite format 3\0",
@@ -32,13 +32,13 @@ const BY_BYTES: [(&[u8], &str); 19] = [
     (b"\xd0\xcf\x11\xe0", "a legacy Office document; save it as plain text"),
 ];
 
-/// Where the mark of a tar archive stands.
+/// Offset and magic bytes of a tar archive.
 const TAR_MARK: (usize, &[u8]) = (257, b"ustar");
 
-/// Longest piece of the file in a message, in characters.
+/// Maximum length of a file excerpt in an error message, in characters.
 const SHOWN_CHARS_MAX: usize = 40;
 
-/// What a file is that begins so, if it is certainly no history.
+/// Describes the file that starts with `head`, if it is of a known type that is not a history.
 pub(super) fn named(head: &[u8]) -> Option<String> {
     if let Some((_, what)) = BY_BYTES.iter().find(|(begin, _)| head.starts_with(begin)) {
         return Some((*what).to_owned());
@@ -62,7 +62,7 @@ pub(super) fn named(head: &[u8]) -> Option<String> {
     }
     let first = &text[..text.len().min(4 << 10)];
     let has = |piece: &[u8]| memchr::memmem::find(first, piece).is_some();
-    // The header of a run's history holds the run's plan.
+    // A history's header embeds its plan, so a plan marker alone is not enough.
     let is_history = has(b"\"squall_history\"");
     if text.starts_with(b"{") && has(b"\"squall_plan\"") && !is_history
         || begins("squall_plan")
@@ -102,7 +102,7 @@ pub(super) fn named(head: &[u8]) -> Option<String> {
     None
 }
 
-/// What a file is whose begin is nothing that a reader knows.
+/// Guesses a description for a file whose start no reader recognises.
 pub(super) fn guessed(head: &[u8]) -> Option<String> {
     let lines: Vec<&[u8]> = head
         .split(|&byte| byte == b'\n')

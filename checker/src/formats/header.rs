@@ -1,14 +1,14 @@
-//! The header of a file that Squall did not record.
+//! Extracts a Squall header from a file that Squall did not record.
 //!
-//! It is taken off before the format is detected, so that it cannot change how the rest is read. It
-//! may therefore stand before JSON, EDN or a table, and it may be printed over several lines.
+//! The header is removed before format detection, so it cannot affect how the rest is read. It may
+//! therefore precede JSON, EDN or a table, and may span several lines.
 
 use super::text::Text;
 use crate::history::mark::Header;
 use crate::history::read::FORMAT_VERSION;
 
-/// Removes such a header from the start of the text and returns it. Its line ends stay, so that the
-/// other lines keep their numbers. A header that cannot be read is left for the reader to report.
+/// Removes a user-written header from the start of `text` and returns it. Its newlines stay, to
+/// preserve line numbers. A malformed header is left for the reader to report.
 pub(super) fn take_foreign(text: &mut Text<'_>) -> Option<Header> {
     let head = &text.head;
     let start = memchr::memchr(b'{', head)?;

@@ -1,13 +1,13 @@
-//! Whether the values of a history are tuples `[key value]`, as the user says it.
+//! Defines the `--independent` option: whether a history's values are `[key value]` tuples.
 
-/// What the user says about tuples.
+/// Whether values are `[key value]` tuples, as in `jepsen.independent`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Independent {
-    /// Values are `[key value]`.
+    /// Values are `[key value]` tuples.
     Yes,
-    /// Values are values.
+    /// Values are plain values without a key.
     No,
-    /// Nothing; the history shows it, or every answer is tried.
+    /// Infer the answer from the history, and try both if it is ambiguous.
     #[default]
     Auto,
 }

@@ -1,4 +1,4 @@
-//! Operations as Jepsen prints them: process, type, function, value, and an error if there is one.
+//! Reads operations as Jepsen prints them: process, type, function, value and an optional error.
 //!
 //! ```text
 //! INFO  jepsen.util - 3⇥:invoke⇥:cas⇥[3 0]                                              as Porcupine keeps them in its test data
@@ -8,9 +8,8 @@
 //! 3⇥:invoke⇥:cas⇥[3 0]                                                                  history.txt
 //! ```
 //!
-//! Whatever stands before an operation in a log, and every line without one, is the log's own. A
-//! `history.txt` has operations alone, and behind them the lines of errors that are longer than
-//! one.
+//! In a log, any prefix before an operation and every line without an operation is ignored. A
+//! `history.txt` contains only operations and the continuation lines of multi-line errors.
 
 mod line;
 
@@ -25,7 +24,7 @@ use crate::history::CutLine;
 use crate::history::error::{ReadError, ReadErrorKind};
 use crate::history::read::LINE_BYTES_MAX;
 
-/// Whether a file that begins so is a log, or a `history.txt`.
+/// Returns whether a file that starts with `head` is a Jepsen log or a `history.txt`.
 pub(super) fn is_log(head: &[u8]) -> bool {
     let mut lines = head.split(|&byte| byte == b'\n').filter(|line| !line.trim_ascii().is_empty());
     let is_row = |line: &[u8]| place(line).is_some_and(|place| place.line == Line::Row);
@@ -34,7 +33,7 @@ pub(super) fn is_log(head: &[u8]) -> bool {
             && lines.any(|line| place(line).is_some_and(|place| place.line != Line::Row))
 }
 
-/// Whether a file that begins so is a log with an object a line.
+/// Returns whether a file that starts with `head` is a Jepsen log with one JSON object per line.
 pub(super) fn is_json_log(head: &[u8]) -> bool {
     let mut lines = head.split(|&byte| byte == b'\n');
     has_logger(head)
@@ -44,26 +43,27 @@ pub(super) fn is_json_log(head: &[u8]) -> bool {
         })
 }
 
-/// What a log says.
+/// The parsed contents of a Jepsen log.
 pub(super) struct Log {
     /// The operations, in the log's order.
     pub(super) entries: Vec<Entry>,
-    /// The number of its lines.
+    /// Number of lines in the log.
     pub(super) lines: u64,
-    /// By whose rules the values are read. In Porcupine's logs a compare-and-set that failed with
-    /// its own pair was compared and refused, which is what Porcupine's model of these files says;
-    /// in Jepsen's own a failure may have any reason.
+    /// The format whose rules interpret the values. In Porcupine's logs, a compare-and-set that
+    /// fails with its own pair as the value saw a mismatch, as Porcupine's model of these files
+    /// assumes. In Jepsen's own logs a failure may have any reason.
     pub(super) rules: Format,
 }
 
-/// The entries of a log, in the log's order, and the number of its lines.
+/// Parses all operations of a log, in file order.
 ///
 /// # Errors
-/// With the line, if the source cannot be read or a line that begins like an operation is none.
+/// Fails if the source cannot be read, or if a line starts like an operation but is malformed.
 pub(super) fn read(mut source: impl BufRead, findings: &Findings) -> Result<Log, ReadError> {
     let mut log = Log { entries: Vec::new(), lines: 0, rules: Format::Edn };
     let mut line = Vec::new();
-    // Whether only operations stand in the file, and whether a text of an error may go on.
+    // Whether the file is a `history.txt`, and whether a multi-line error may continue on this
+    // line.
     let (mut has_rows, mut in_error) = (false, false);
     loop {
         line.clear();
@@ -113,9 +113,9 @@ pub(super) fn read(mut source: impl BufRead, findings: &Findings) -> Result<Log,
     }
 }
 
-/// Whether the value of a last line without an end is all that was to stand there. Editors leave
-/// such lines, and so does a full disk: then `1` may be the begin of 12. It is not if no value of
-/// the log goes on like this.
+/// Returns whether the value on an unterminated last line is complete. Editors leave such lines,
+/// but so does a full disk, and then `1` may be a truncated `12`. The value counts as complete
+/// unless it is a proper prefix of an earlier value, or of `nil`, `true` or `false`.
 fn is_whole(last: &Entry, before: &[Entry]) -> bool {
     let value = last.value.to_string();
     if matches!(

@@ -1,8 +1,8 @@
-//! Keys of EDN as names, and names as keys of EDN: different keys have different names, and a name
-//! comes back as the key it was.
+//! Converts between EDN keys and key names. Different keys get different names, and each name
+//! converts back to its key.
 //!
-//! `:k3` is `k3` and `17` is `17`, as people say them; a string that would look like one of these
-//! keeps its quotes; anything else is its JSON text.
+//! `:k3` is named `k3` and `17` is named `17`. A string that would look like one of these keeps its
+//! quotes. Any other key is named by its JSON text.
 
 use serde_json::Value;
 
@@ -11,7 +11,6 @@ use super::edn::json::{form_of, is_keyword, json_of};
 use crate::history::History;
 use crate::history::names::Names;
 
-/// The name of a key.
 pub(super) fn name_of(key: &Form) -> String {
     match key {
         Form::Keyword(name) if is_plain_keyword(name) => name.clone(),
@@ -22,13 +21,13 @@ pub(super) fn name_of(key: &Form) -> String {
     }
 }
 
-/// A name without the quotes that tell the string `"k"` from the keyword `:k`.
+/// Removes the quotes that distinguish the string key `"k"` from the keyword `:k`.
 pub(super) fn unquoted(name: &str) -> String {
     quoted(name).unwrap_or_else(|| name.to_owned())
 }
 
-/// Gives the keys of operations the plain names that the events of a feed have, unless two keys would
-/// then be one.
+/// Unquotes all key names so that they match the keys of change feed events, unless two keys would
+/// then collide.
 pub(super) fn unquote_all(history: &mut History) {
     let mut plain = Names::default();
     for name in history.keys.iter() {
@@ -39,7 +38,7 @@ pub(super) fn unquote_all(history: &mut History) {
     }
 }
 
-/// The key of a name.
+/// Converts a key name back to its EDN key.
 pub(super) fn key_of(name: &str) -> Form {
     if let Some(key) = no_text(name) {
         return key;
@@ -48,7 +47,7 @@ pub(super) fn key_of(name: &str) -> Form {
     Form::Text(text.unwrap_or_else(|| name.to_owned()))
 }
 
-/// The key that is no string and whose name this is.
+/// Returns the non-string key that has this name, if there is one.
 fn no_text(name: &str) -> Option<Form> {
     if is_plain_keyword(name) {
         return Some(Form::Keyword(name.to_owned()));
@@ -64,17 +63,19 @@ fn no_text(name: &str) -> Option<Form> {
     (!matches!(form, Form::Text(_)) && json_of(&form) == name).then_some(form)
 }
 
-/// Whether a string without its quotes would be taken for the name of another key.
+/// Returns whether a string, if left unquoted, would be mistaken for the name of another key.
 fn looks_like_another(text: &str) -> bool {
     no_text(text).is_some() || quoted(text).is_some_and(|inner| looks_like_another(&inner))
 }
 
-/// A keyword that nobody takes for a number.
+/// Returns whether a keyword's name starts with a letter or `_`, and so cannot be mistaken for a
+/// number.
 fn is_plain_keyword(name: &str) -> bool {
     name.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_') && is_keyword(name)
 }
 
-/// The string that this text is in quotes, spelled as we spell it.
+/// Parses a JSON string literal; `None` unless it is spelled exactly as `serde_json` would write
+/// it.
 fn quoted(text: &str) -> Option<String> {
     if !text.starts_with('"') {
         return None;

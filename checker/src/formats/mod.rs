@@ -61,17 +61,16 @@ use crate::history::binary;
 pub use crate::history::chunks::Chunking;
 use crate::history::error::{ReadError, ReadErrorKind};
 
-/// How much of a file that is not read in chunks is read at once. All of it is touched, however short
-/// the file is.
+/// Buffer size for formats that are not read in chunks. All of it is touched even for a short file.
 const READ_BYTES: usize = 64 << 10;
 
-/// The formats that can be read.
+/// A supported history file format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Format {
-    /// Our own JSON lines: two lines per operation.
+    /// Squall's JSON lines, with two lines per operation.
     Squall,
-    /// Our own history as bytes.
+    /// Squall's binary history (`.sqh`).
     Binary,
     /// One JSON line per operation, as `histgen` writes them.
     OperationLines,
@@ -97,7 +96,7 @@ impl Format {
         Format::Etcd,
     ];
 
-    /// What a user types.
+    /// Returns the format's name on the command line, such as `jepsen-log`.
     pub fn name(self) -> &'static str {
         match self {
             Format::Squall => "squall",
@@ -110,7 +109,7 @@ impl Format {
         }
     }
 
-    /// What a person calls it.
+    /// Returns a human-readable description of the format.
     pub fn describe(self) -> &'static str {
         match self {
             Format::Squall => "Squall's JSON lines",
@@ -124,68 +123,67 @@ impl Format {
     }
 }
 
-/// A value as EDN, given by a user.
+/// An EDN value supplied by the user.
 #[derive(Debug, Clone, PartialEq)]
 pub struct EdnValue(edn::Form);
 
 impl EdnValue {
-    /// Reads one form: `nil`, `0`, `"a"`, `:empty`.
+    /// Parses one EDN form, such as `nil`, `0`, `"a"` or `:empty`.
     pub fn parse(text: &str) -> Option<EdnValue> {
         edn::json::reread(text).map(EdnValue)
     }
 }
 
-/// A value of a history as EDN.
+/// Converts a history value from JSON text to EDN text.
 pub(crate) fn edn_text(json: &str) -> String {
     edn::json::form_of(json).to_string()
 }
 
-/// What a file cannot say about itself.
+/// Options for reading a history, which supply what the file itself does not state.
 #[derive(Debug, Clone, Default)]
 pub struct ReadOptions {
-    /// The format; guessed by the file's begin if it is `None`.
+    /// The file format, or `None` to detect it from the start of the file.
     pub format: Option<Format>,
-    /// Whether EDN's values are tuples `[key value]`.
+    /// Whether EDN values are `[key value]` tuples, as in `jepsen.independent`.
     pub independent: Independent,
-    /// What a register holds before any write, in EDN and in logs; nil if it is `None`. It is read
-    /// as `null`, which is what the checkers start from; where it is not nil, a read of nil says
-    /// nothing (Knossos' rule).
+    /// Initial register value in EDN and log files; nil if `None`. It is imported as `null`, the
+    /// checkers' initial state. If it is not nil, a read of nil is ignored, as in Knossos.
     pub initial: Option<EdnValue>,
-    /// What the names in the file mean, where Squall does not know it.
+    /// User-supplied meanings for the names in the file that Squall does not know.
     pub fields: FieldNames,
-    /// Whether two spellings are one value; both is tried if it is `None`.
+    /// Whether different representations of a value are equal. With `None`, both are tried.
     pub values: Option<Spellings>,
-    /// How lines of JSON are read. It cannot be seen in what is read.
+    /// Thread count and chunk size for reading JSON lines. They do not affect the result.
     pub chunking: Chunking,
 }
 
-/// A history, and what its reader should tell the user.
+/// An imported history, with notes for the user.
 #[derive(Debug, Clone)]
 pub struct Import {
-    /// The history.
+    /// The history in its most likely interpretation.
     pub history: History,
-    /// The format it was read as.
+    /// The format that the file was read as.
     pub format: Format,
-    /// What was guessed, one line each.
+    /// One-line notes on the guesses made while reading.
     pub notes: Vec<String>,
 }
 
-/// A file, and every way to understand it.
+/// An imported file with all of its plausible interpretations.
 #[derive(Debug, Clone)]
 pub struct Understood {
-    /// What it says.
+    /// The histories that the file may describe.
     pub interpretations: Interpretations,
-    /// The format it was read as.
+    /// The format that the file was read as.
     pub format: Format,
-    /// What was guessed, one line each.
+    /// One-line notes on the guesses made while reading.
     pub notes: Vec<String>,
 }
 
-/// Reads a file of any format, and understands it in the likeliest way.
+/// Reads a history file of any format and returns its most likely interpretation.
 ///
 /// # Errors
-/// With line, and column and operation where the format has them: if the source cannot be read, if
-/// something is not of the format, or if the operations contradict each other.
+/// If the source cannot be read, is malformed, or has contradictory operations. The error gives the
+/// line, and the column and operation where the format has them.
 pub fn read(mut source: impl Read + Send, options: &ReadOptions) -> Result<Import, ReadError> {
     let mut understood = understand_as(&mut source, options, None, false)?;
     understood.notes.extend(understood.interpretations.omissions());
@@ -196,10 +194,10 @@ pub fn read(mut source: impl Read + Send, options: &ReadOptions) -> Result<Impor
     })
 }
 
-/// Reads a file of any format, and understands it in every way that it leaves open.
+/// Reads a history file of any format and returns every plausible interpretation.
 ///
 /// # Errors
-/// Those of [`read()`], and if the history has not the order that was asked for.
+/// As for [`read()`], and if the history does not support the requested `order`.
 pub fn understand(
     mut source: impl Read + Send,
     options: &ReadOptions,
@@ -208,7 +206,8 @@ pub fn understand(
     understand_as(&mut source, options, order, true)
 }
 
-/// Not generic, so that the readers are compiled here, as fast as this crate is.
+/// Reads and interprets a file. Not generic, so that the readers are compiled in this crate, at its
+/// optimisation level.
 fn understand_as(
     source: &mut (dyn Read + Send),
     options: &ReadOptions,
@@ -245,12 +244,12 @@ fn understand_as(
     Ok(Understood { interpretations, format, notes })
 }
 
-/// What a file says, with its values as they stand there.
+/// A parsed file whose values have not been interpreted yet.
 struct Raw {
     history: History,
     format: Format,
     notes: Vec<String>,
-    /// What its names leave open, if they are not ours.
+    /// Ambiguities caused by field names that are not Squall's own.
     open: Open,
 }
 
@@ -279,7 +278,7 @@ fn read_raw(source: &mut (dyn Read + Send), options: &ReadOptions) -> Result<Raw
     Ok(Raw { history, format, notes, open })
 }
 
-/// Reads a text with the names of a known format.
+/// Parses a text whose field names are those of a known format.
 fn read_known(
     text: Text<'_>,
     format: Format,
@@ -299,7 +298,7 @@ fn read_known(
     }
 }
 
-/// A text whose lines are known once the numbers before them are gone.
+/// Strips leading line numbers from `text` if that makes its format recognisable.
 fn without_line_numbers<'a>(text: Text<'a>, findings: &Findings) -> std::io::Result<Text<'a>> {
     if !matches!(Notation::of(&text.head), Notation::Unknown | Notation::Edn) {
         return Ok(text);
@@ -314,7 +313,7 @@ fn without_line_numbers<'a>(text: Text<'a>, findings: &Findings) -> std::io::Res
     text.unnumbered()
 }
 
-/// The text of a file as lines or forms that its reader knows.
+/// Rearranges `text` into the lines or forms that its parser expects. Rejects non-history files.
 fn prepared<'a>(
     text: Text<'a>,
     asked: Option<Format>,

@@ -1,13 +1,13 @@
-//! Files with one whole operation per line, as `histgen` and benchmarks write them.
+//! Reads files with one whole operation per line, as `histgen` and the benchmarks write them.
 //!
-//! `{"proc":3,"f":"read","key":"17","arg":null,"res":42,"inv":1000,"ret":2500}`: `arg` is what a
-//! write writes and the pair `[expected, new]` of a `cas`; `res` is what a read saw and whether a
-//! `cas` did it; `"ret":null` is an unknown outcome. Times are nanoseconds. Lines should be ordered
-//! by `inv`; those that are not are read all the same.
+//! In
+//! `{"proc":3,"f":"read","key":"17","arg":null,"res":42,"inv":1000,"ret":2500}`, `arg` is the written value or the `[expected,
+//! new]` pair of a `cas`, and `res` is the value read or whether a `cas` succeeded. `"ret":null` is
+//! an unknown outcome. Times are nanoseconds. Lines should be sorted by `inv`, but unsorted files
+//! are accepted.
 //!
-//! A line costs about as much as its bytes: [`row`] reads the spelling above by hand, and only a
-//! line spelled otherwise (white space, another order of fields, values that are no small integers)
-//! is given to serde.
+//! For speed, [`row`] parses exactly this spelling by hand. Only other lines (white space, another
+//! field order, values that are not small integers) go through serde.
 
 mod processes;
 mod row;
@@ -32,23 +32,23 @@ use crate::history::values::{DEPTH_MAX, TooDeep, ValueId};
 use crate::history::vocabulary::reports_absence;
 use crate::history::{CutLine, History};
 
-/// Longest message about a line in characters: it may quote the line.
+/// Maximum length of a parse error message, which may quote the line.
 const ERROR_CHARS_MAX: usize = 200;
 
-/// The fields of a line.
+/// The standard fields of an operation line.
 pub(super) const ROW_FIELDS: [&str; 7] = ["proc", "f", "key", "arg", "res", "inv", "ret"];
 
-/// Functions that do something with a value.
+/// Functions that require an `arg` field.
 const WITH_ARGUMENT: [&str; 6] = ["write", "put", "append", "add", "enqueue", "remove"];
 
-/// Functions that see something.
+/// Functions that require a `res` field once they have returned.
 const WITH_RESULT: [&str; 3] = ["read", "get", "dequeue"];
 
-/// Reads a whole file.
+/// Reads a file of operation lines into a history.
 ///
 /// # Errors
-/// With the line, if the source cannot be read, if a line is no operation, or if a process does two
-/// things at a time.
+/// Fails if the source cannot be read, a line is not an operation, or two operations of one process
+/// overlap.
 pub(super) fn read(source: impl Read + Send, chunking: Chunking) -> Result<History, ReadError> {
     let mut rows = Rows::default();
     chunks::read(source, &mut rows, chunking)?;
@@ -61,7 +61,7 @@ pub(crate) struct Rows {
     processes: Processes,
     refused: Option<SmallId>,
     last_key: Option<KeyId>,
-    /// Names of processes, by their numbers from [`NAMED_FIRST`] on.
+    /// Names of the named processes, indexed by process number minus [`NAMED_FIRST`].
     names: Vec<Arc<str>>,
     by_name: FxHashMap<Box<str>, u64>,
 }
@@ -93,7 +93,7 @@ impl LineReader for Rows {
             return Ok(());
         }
         if !text.starts_with(b"{") {
-            // serde would also take a list for the fields in order.
+            // Without this check, serde would also accept an array of the fields in order.
             return Err(self.error(ReadErrorKind::Row("expected a JSON object".into())));
         }
         let number = self.history.lines;
@@ -130,7 +130,8 @@ impl LineReader for Rows {
 }
 
 impl Rows {
-    /// Takes up an operation that another format has on this line.
+    /// Adds an operation line that was converted from another format, under its original line
+    /// number.
     pub(super) fn take_at(&mut self, line: u64, text: &[u8]) -> Result<(), ReadError> {
         self.history.lines = line - 1;
         self.take_line(text)
@@ -159,7 +160,8 @@ impl Rows {
         self.add(operation)
     }
 
-    /// Stores the other fields of a line. A line that reports an absent key needs no result.
+    /// Stores the non-standard fields of a line. A line that reports an absent key gets a null
+    /// result.
     fn keep_extra_fields(&mut self, text: &[u8], row: &mut SlowRow<'_>) {
         let optional = [row.key.is_some(), row.arg.is_some(), row.res.is_some()];
         let n_known = 4 + optional.into_iter().filter(|is_present| *is_present).count();
@@ -184,7 +186,7 @@ impl Rows {
             None | Some("null") => Ok(ValueId::NULL),
             Some(json) => self.history.values.intern(json),
         };
-        // Whether a `cas` was done is no value of the register.
+        // The success flag of a `cas` is not a register value.
         let res = row.res.filter(|_| f != Function::Cas);
         let values = value(row.arg).and_then(|argument| Ok((argument, value(res)?)));
         let (argument, result) = values
@@ -198,8 +200,8 @@ impl Rows {
         self.push(process, f, key, argument, (result, cas_done), (row.invoked_ns, row.returned_ns))
     }
 
-    /// The number of a process that may have a name. What has an unknown outcome may go on beside
-    /// all that its client does later, so it gets one of its own.
+    /// Returns the number of a numbered or named process. An indeterminate operation of a named
+    /// process may overlap all its later operations, so it gets a fresh number.
     fn process(&mut self, process: &Actor<'_>, is_unknown: bool) -> u64 {
         let name = match process {
             Actor::Client(process) => return *process,
@@ -216,8 +218,8 @@ impl Rows {
         process
     }
 
-    /// Go's `omitempty` leaves out a 0, an empty text and `false`. What is missing may be any of
-    /// them, or null.
+    /// Rejects a line without a required `arg` or `res`. Go's `omitempty` drops 0, `""` and
+    /// `false`, so a missing value could be any of them, or null.
     fn refuse_omitted(&self, row: &SlowRow<'_>) -> Result<(), ReadError> {
         let f = row.f.as_str();
         let missing = if row.arg.is_none() && WITH_ARGUMENT.contains(&f) {
@@ -249,7 +251,7 @@ impl Rows {
             process,
             invoked_ns,
             returned_ns: returned_ns.unwrap_or(NEVER_NS),
-            // Of a read it may name the key.
+            // The argument of a read is kept, since it may name the key.
             argument,
             observed: ValueId::NONE,
             key,
@@ -288,7 +290,7 @@ impl Rows {
         Ok(())
     }
 
-    /// A compare-and-set that returned says whether it was done.
+    /// Sets the outcome of a completed compare-and-set from its boolean result.
     fn complete_cas(
         &mut self,
         operation: &mut Operation,
@@ -316,8 +318,8 @@ impl Rows {
         })
     }
 
-    /// The kind of error of a `cas` that was not done: it may have compared, or have been refused
-    /// for another reason.
+    /// Returns the error kind of a failed `cas`, which leaves open whether the comparison failed or
+    /// the store refused for another reason.
     fn refused(&mut self) -> SmallId {
         let kinds = &mut self.history.error_kinds;
         *self.refused.get_or_insert_with(|| {
@@ -335,7 +337,7 @@ impl Rows {
         Ok(self.history)
     }
 
-    /// An error of the line that was just taken.
+    /// Returns an error located at the current line.
     fn error(&self, kind: ReadErrorKind) -> ReadError {
         ReadError { line: self.history.lines, column: None, operation: None, kind }
     }

@@ -1,5 +1,5 @@
-//! The words with which a header says what a store promises. One that is not known would silently
-//! change the verdict, so it is an error.
+//! Validates the guarantees that a history's header declares. An unknown guarantee is an error,
+//! because ignoring it would silently change the verdict.
 
 use serde_json::{Map, Value};
 
@@ -10,11 +10,13 @@ use crate::history::mark::{Header, PROMISES};
 use crate::history::parts::parts;
 use crate::transactions::Level;
 
-/// Longest word in a message, in characters.
+/// Maximum length of a header value quoted in a message.
 const WORD_CHARS_MAX: usize = 60;
 
+/// Checks that every guarantee in the header is known.
+///
 /// # Errors
-/// With the first word that is not known.
+/// Names the first unknown guarantee.
 pub(super) fn check(header: &Header) -> Result<(), ReadError> {
     let of_parts = parts(header).unwrap_or_default();
     let mut all = std::iter::once(&header.extra).chain(of_parts.iter().map(|part| &part.says));

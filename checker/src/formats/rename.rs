@@ -1,7 +1,7 @@
-//! Gives the fields that `--fields` names their names in Squall's format, while the file is read.
+//! Renames the fields listed in `--fields` to Squall's names while the file is streamed.
 //!
-//! A file that differs from Squall's or Jepsen's format only in its names then takes the same reader
-//! as one in that format, so renaming a field cannot change a verdict.
+//! A file that differs from Squall's or Jepsen's format only in its field names then uses the same
+//! reader as that format, so renaming a field cannot change a verdict.
 
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
@@ -11,12 +11,12 @@ use super::text::{Findings, Source};
 use crate::history::extra_fields::object_fields;
 use crate::history::read::LINE_BYTES_MAX;
 
-/// What to change in each line. `data.op` is the field `op` of the object `data`.
+/// The field renames to apply to each line. `data.op` is the field `op` of the object `data`.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Renames {
-    /// Old names with their new ones.
+    /// Pairs of old and new name.
     pub(super) names: Vec<(String, &'static str)>,
-    /// Fields that are taken out of their objects, since the fast readers do not look into these.
+    /// Nested fields to move to the top level, since the fast readers do not look inside objects.
     pub(super) nested: Vec<String>,
 }
 
@@ -25,7 +25,7 @@ impl Renames {
         self.names.iter().find(|(old, _)| old == path).map_or(path, |(_, new)| new)
     }
 
-    /// Whether a field is taken out of this one.
+    /// Returns whether the object at `path` contains a field that must move to the top level.
     fn opens(&self, path: &str) -> bool {
         let is_within = |old: &str| old.strip_prefix(path).is_some_and(|it| it.starts_with('.'));
         self.nested.iter().any(|nested| is_within(nested))
@@ -61,7 +61,7 @@ impl Renames {
         }
     }
 
-    /// JSON with one object a line, renamed. A line that is not an object stays as it is.
+    /// Renames the fields in a stream of JSON lines. A line that is not an object passes unchanged.
     pub(super) fn json<'a>(self, source: Source<'a>) -> Source<'a> {
         let mut source = BufReader::new(source);
         pieces(move || {
@@ -75,7 +75,8 @@ impl Renames {
         })
     }
 
-    /// EDN, renamed, with each map on the line on which it began. A syntax error refuses the file.
+    /// Renames the fields in an EDN stream, keeping each map on its original line. A syntax error
+    /// rejects the file.
     pub(super) fn edn<'a>(self, source: Source<'a>, findings: &Findings) -> Source<'a> {
         let mut reader = Reader::new(BufReader::new(source), 1);
         let (findings, mut closer, mut line) = (findings.clone(), None, 1);
@@ -119,7 +120,7 @@ impl Renames {
     }
 }
 
-/// A source of the pieces that `next` returns, up to the first empty one.
+/// Returns a reader over the buffers that `next` produces, up to the first empty one.
 fn pieces<'a>(next: impl FnMut() -> io::Result<Vec<u8>> + Send + 'a) -> Source<'a> {
     struct Pieces<F> {
         next: Option<F>,

@@ -1,5 +1,5 @@
-//! Chooses the reader of a file: the fast one of a format that Squall knows, or the general one for
-//! [records](super::records) with any names. Only the start of the file decides.
+//! Chooses the reader for a file from its first bytes: a fast reader for a known format, or the
+//! general reader for [records](super::records) with arbitrary names.
 
 use super::detect::{Notation, has_header};
 use super::edn::keywords::has_usual_keywords;
@@ -9,21 +9,21 @@ use super::text::{Findings, Text};
 use super::{FieldNames, Format, foreign};
 use crate::history::error::ReadErrorKind;
 
-/// How much of a file tells whether its names are those of a known format.
+/// Number of leading bytes examined to decide whether a file uses a known format's names.
 const SAMPLE_BYTES: usize = 8 << 10;
 
-/// A file on its way to a reader.
+/// The reader chosen for a file, with that reader's input.
 pub(super) enum Route<'a> {
-    /// It has the names of a known format.
+    /// The file uses the names of a known format, so a fast reader applies.
     Known(Text<'a>),
-    /// It has other names.
+    /// The file uses other names and needs the general reader.
     Records(Text<'a>, Sample, Format),
 }
 
-/// The reader for a text, with the names and the format that the user gave.
+/// Chooses the reader for a file, given the user's field mapping and requested format.
 ///
 /// # Errors
-/// If the text cannot be read, or if the user names fields of a format whose names are fixed.
+/// Fails if the file cannot be read, or if the mapping renames fields of a format with fixed names.
 pub(super) fn choose<'a>(
     text: Text<'a>,
     given: &FieldNames,
@@ -58,7 +58,7 @@ pub(super) fn choose<'a>(
     let sample = sample(&writing, &text.head, given)?;
     let renames = given.renames().filter(|renames| !keeps_names && sample.can_take(renames));
     if let Some(renames) = renames {
-        // Whatever is wrong with the file is reported when all of it is read.
+        // Errors are ignored in this trial; they are reported when the whole file is read.
         let trial = renamed(Text::of(start.to_vec()), &writing, &renames, &Findings::default())?;
         if !trial.head.is_empty() && is_known(&writing, &trial.head, &given.without_columns())? {
             return Ok(Route::Known(renamed(text, &writing, &renames, findings)?));
@@ -86,7 +86,7 @@ fn renamed<'a>(
     })
 }
 
-/// Whether a fast reader knows every name in these first bytes.
+/// Returns whether a fast reader knows every name in these first bytes.
 fn is_known(writing: &Writing, start: &[u8], given: &FieldNames) -> Result<bool, ReadErrorKind> {
     let has = |piece: &[u8]| memchr::memmem::find(start, piece).is_some();
     let is_usual_edn = *writing == Writing::Edn

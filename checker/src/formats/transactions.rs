@@ -1,7 +1,7 @@
-//! Files of nothing but transactions, read without a detour over a [`History`].
+//! A fast path for files that contain only transactions, which avoids building a full [`History`].
 //!
-//! A million transactions take a tenth of the time and a quarter of the memory this way. What stands
-//! beside them is kept, and becomes a history without the values of its operations.
+//! For a million transactions it takes a tenth of the time and a quarter of the memory. Errors and
+//! non-client events are kept, and yield a history without operation values.
 
 use std::io::Read;
 
@@ -27,43 +27,44 @@ use crate::history::values::ValueId;
 use crate::history::{History, Mark};
 use crate::transactions::{Aside, OtherSpelling, Scan, Transactions};
 
-/// Bytes read at once.
+/// Initial size of the read buffer.
 const READ_BYTES: usize = 256 << 10;
 
-/// How much of a file tells whether it may hold transactions.
+/// Number of leading bytes searched for `txn` to decide whether to try the fast path.
 const FIRST_BYTES: usize = 4 << 10;
 
-/// What stands for a transaction that read something, and for one that did not.
+/// Placeholder result for a transaction that read something.
 const HAS_READ: &str = r#"[["r",null,null]]"#;
 
-/// A file of transactions.
+/// A parsed history file that contains only transactions.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct TransactionFile {
-    /// The format it was read as.
+    /// The detected format of the file.
     pub format: Format,
-    /// What was guessed, one line each.
+    /// Notes for the user on what the reader guessed, one line each.
     pub notes: Vec<String>,
     pub(crate) transactions: Transactions,
-    /// Whether a transaction ended when the next one began.
+    /// Whether some transaction completed at the same time as another was invoked.
     pub(crate) has_ties: bool,
-    /// The transactions with numbers for texts of numbers, where a read spells a value otherwise than
-    /// its write.
+    /// The transactions with numeric strings converted to numbers. Present only if a read spells a
+    /// value differently from its write.
     pub(crate) with_numbers: Option<Transactions>,
-    /// The history without operations.
+    /// The history without its operations.
     beside: History,
-    /// Why transactions failed or are unknown, by the line of their end.
+    /// The error kind of each failed or indeterminate transaction, by completion line.
     failures: FxHashMap<u32, SmallId>,
 }
 
-/// Reads a file of nothing but transactions in the usual spelling, whatever it is packed, encoded or
-/// arranged with. `None` for every other file, and where only a [`History`] says what is wrong:
-/// [`understand`](super::understand) reads it. `begins_empty` says that the store was empty before.
+/// Reads a file that contains only transactions in the standard spelling, in any compression,
+/// encoding or layout. Returns `None` for any other file, and where an error needs a full
+/// [`History`] to report; use [`understand`](super::understand) then. `begins_empty` declares that
+/// the store started empty.
 pub fn transactions(mut source: impl Read + Send, begins_empty: bool) -> Option<TransactionFile> {
     read(&mut source, begins_empty)
 }
 
-/// Not generic, so that it is compiled here, as fast as this crate is.
+/// Not generic, so that it is compiled with this crate's optimisation level.
 fn read(source: &mut (dyn Read + Send), begins_empty: bool) -> Option<TransactionFile> {
     let findings = Findings::default();
     let text = Text::open(source, &findings).ok()?;
@@ -78,7 +79,8 @@ fn read(source: &mut (dyn Read + Send), begins_empty: bool) -> Option<Transactio
         return None;
     };
     let text = match Notation::of(&text.head) {
-        // The scan knows brackets around all forms, and a form that was cut is left to the reader.
+        // The scanner handles enclosing brackets itself, and leaves truncated forms to the full
+        // reader.
         Notation::Edn => text,
         Notation::Json if is_plain(&text.head) => text,
         _ => prepared(text, None, &findings).ok()?,
@@ -118,14 +120,15 @@ fn read(source: &mut (dyn Read + Send), begins_empty: bool) -> Option<Transactio
     Some(file)
 }
 
-/// Whether JSON begins as the scan wants it: with an object on a line that has a time.
+/// Returns whether the first line is one JSON object with a time, so that no reformatting is
+/// needed.
 fn is_plain(head: &[u8]) -> bool {
     let first = head.split(|&byte| byte == b'\n').next().unwrap_or_default().trim_ascii();
     let has_time = memchr::memmem::find(first, b"\"time\"").is_some();
     has_time && first.starts_with(b"{") && first.ends_with(b"}")
 }
 
-/// Gives the scan each line.
+/// Feeds every line of `source` to the scanner; `None` if reading or scanning fails.
 fn scan_all(mut source: Source<'_>, scan: &mut Scan) -> Option<()> {
     let mut bytes = vec![0; READ_BYTES];
     let mut filled = 0;
@@ -150,7 +153,7 @@ fn scan_all(mut source: Source<'_>, scan: &mut Scan) -> Option<()> {
             begin = end;
         }
         if count == 0 {
-            // A last line without an end may be cut, which a history says.
+            // An unterminated last line may be truncated; the full reader then reports that.
             return if filled > 0 { scan.line(&bytes[..filled]) } else { Some(()) };
         }
         bytes.copy_within(begin..filled, 0);
@@ -159,17 +162,18 @@ fn scan_all(mut source: Source<'_>, scan: &mut Scan) -> Option<()> {
 }
 
 impl TransactionFile {
-    /// How many transactions there are.
+    /// Returns the number of transactions.
     pub fn len(&self) -> usize {
         self.transactions.len()
     }
 
-    /// Whether the file holds no transaction.
+    /// Returns whether the file has no transactions.
     pub fn is_empty(&self) -> bool {
         self.transactions.is_empty()
     }
 
-    /// `None` if the readers of histories would refuse it.
+    /// Parses the non-client events and errors that the scanner set aside; `None` if one is
+    /// malformed.
     fn take_aside(&mut self, aside: Aside, is_edn: bool) -> Option<()> {
         for (line, time_ns, bytes) in aside.marks {
             let event = match is_edn {
@@ -191,8 +195,8 @@ impl TransactionFile {
         Some(())
     }
 
-    /// The history of these transactions, which are the file's in one of its readings: who did
-    /// something when, and how it ended. Their values are left out.
+    /// Builds a history with the processes, times and outcomes of the transactions, but without
+    /// their values. `transactions` is one interpretation of this file.
     pub(crate) fn history(&self, all: &Transactions) -> History {
         let mut history = self.beside.clone();
         let txn = SmallId::new(history.functions.intern("txn")).expect("it is the first name");
@@ -225,13 +229,13 @@ impl TransactionFile {
     }
 }
 
-/// The JSON in these bytes, if that is all.
+/// Returns the text if `bytes` is exactly one JSON value.
 fn json_text(bytes: &[u8]) -> Option<String> {
     serde_json::from_slice::<IgnoredAny>(bytes).ok()?;
     serde_json::from_slice::<&RawValue>(bytes).ok().map(|json| json.get().to_owned())
 }
 
-/// The form of EDN in these bytes, if that is all.
+/// Returns the form if `bytes` is exactly one EDN form.
 fn only_form(bytes: &[u8]) -> Option<Form> {
     let mut reader = Reader::new(bytes, 1);
     let Ok(Item::Form(form)) = reader.item(None, 0) else { return None };
@@ -239,7 +243,7 @@ fn only_form(bytes: &[u8]) -> Option<Form> {
 }
 
 fn edn_mark(bytes: &[u8]) -> Option<Event> {
-    // A bracket may stand around all forms.
+    // Skip the bracket that may enclose all forms.
     let begin = memchr::memchr(b'{', bytes)?;
     let mut reader = Reader::new(&bytes[begin..], 1);
     let Ok(Item::Form(form)) = reader.item(None, 0) else { return None };

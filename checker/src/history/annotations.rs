@@ -1,5 +1,5 @@
-//! What normalisation found out about the operations of a foreign file and an
-//! [`Operation`] cannot hold: conditions on ETags, expiry, and fields that no checker applies.
+//! Stores what normalisation learns about an external file's operations and an [`Operation`] cannot
+//! hold: ETag conditions, expiry, and fields that no checker applies.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -11,59 +11,59 @@ use super::History;
 use super::operation::Operation;
 use super::values::ValueId;
 
-/// An operation's line and process, which identify it in every reading of its file.
+/// An operation's line and process, which identify it in every interpretation of its file.
 type OperationId = (u64, u64);
 
 fn id(operation: &Operation) -> OperationId {
     (operation.invoke_line(), operation.process)
 }
 
-/// The annotations of one history.
+/// Side tables with the normalisation results of one history.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Annotations {
     details: FxHashMap<OperationId, KeyDetail>,
-    /// The argument and the result as the file has them, where `--values alike` changed them.
+    /// The original argument and result of the operations that `--values alike` changed.
     recorded_values: FxHashMap<OperationId, (ValueId, ValueId)>,
-    /// What an operation is in the file, where normalisation has made something else of it.
+    /// Description of the original form of each operation that normalisation rewrote.
     origins: FxHashMap<OperationId, Cow<'static, str>>,
-    /// The extra fields whose meaning was applied.
+    /// Names of the extra fields whose meaning normalisation has applied.
     pub(crate) applied_fields: BTreeSet<String>,
     /// Whether the values were written as EDN.
     pub(crate) is_edn: bool,
-    /// Whether a conditional write became a compare-and-set.
+    /// Whether a conditional write was converted to a compare-and-set.
     pub(crate) has_conditions: bool,
-    /// The field that first made a transaction of an operation on a range or on several keys.
+    /// The first field that turned a range or multi-key operation into a transaction.
     pub(crate) multi_key_field: Option<String>,
-    /// The field that first gave an operation a [`KeyDetail`].
+    /// The first field that gave an operation [`KeyMetadata`].
     pub(crate) detail_field: Option<String>,
-    /// Fields whose meaning is known and could not be applied.
+    /// Fields whose meaning is known but could not be applied.
     pub(crate) unchecked: Vec<UncheckedField>,
 }
 
-/// What an operation requires, returns or leaves besides its value.
+/// Preconditions, version tag and expiry of an operation on a key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct KeyDetail {
-    /// It applies only if the key exists.
+    /// The operation takes effect only if the key exists.
     pub(crate) requires_presence: bool,
-    /// It applies only if the key has this ETag or version.
+    /// The operation takes effect only if the key has this ETag or version.
     pub(crate) requires_tag: Option<Arc<str>>,
-    /// The ETag or version of the value that it read or wrote.
+    /// The ETag or version of the value that the operation read or wrote.
     pub(crate) tag: Option<Arc<str>>,
-    /// How long after its invocation the key may expire.
+    /// Time after the invocation at which the key may expire.
     pub(crate) lifetime_ns: Option<u64>,
-    /// How many keys a delete of several keys removed.
+    /// Number of keys that a multi-key delete removed.
     pub(crate) n_removed: Option<i64>,
 }
 
-/// A field that changes what an operation means, in a way that no checker applies.
+/// A field that changes an operation's meaning in a way that no checker models.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct UncheckedField {
     pub(crate) name: String,
-    /// What is not checked, with the line: lower case, without a full stop.
+    /// Description of what is unchecked, with the line; lower case, without a full stop.
     pub(crate) reason: String,
-    /// Whether it may forbid what seems valid.
+    /// Whether ignoring the field may hide a violation.
     pub(crate) may_forbid: bool,
-    /// Whether it may explain what seems a violation.
+    /// Whether the field may explain an apparent violation.
     pub(crate) may_excuse: bool,
 }
 
@@ -72,18 +72,18 @@ impl Annotations {
         self.details.get(&id(operation))
     }
 
-    /// The detail of an operation, to which the field with this name is about to add something.
+    /// Returns the operation's metadata for updating, and records `field` as a source of metadata.
     pub(crate) fn detail_mut(&mut self, operation: &Operation, field: &str) -> &mut KeyDetail {
         self.detail_field.get_or_insert_with(|| field.to_owned());
         self.details.entry(id(operation)).or_default()
     }
 
-    /// What an operation is in the file, as the rest of a sentence: "a `delete`".
+    /// Describes the operation's original form as a sentence fragment, such as "a `delete`".
     pub(crate) fn origin(&self, operation: &Operation) -> Option<&str> {
         self.origins.get(&id(operation)).map(|origin| &**origin)
     }
 
-    /// Records that, unless it is known already.
+    /// Records the operation's original form, unless one is already recorded.
     pub(crate) fn keep_origin(
         &mut self,
         operation: &Operation,
@@ -104,7 +104,7 @@ impl Annotations {
         self.recorded_values.insert(id(operation), (operation.argument, operation.observed));
     }
 
-    /// Records a field that is not checked, once for each name.
+    /// Records an unchecked field, at most once per field name.
     pub(crate) fn leave_unchecked(&mut self, field: UncheckedField) {
         self.applied_fields.insert(field.name.clone());
         if self.unchecked.iter().all(|known| known.name != field.name) {
@@ -122,8 +122,8 @@ impl History {
         Arc::make_mut(self.values.annotations.get_or_insert_default())
     }
 
-    /// A field of the file that matters for the verdict and that neither an export nor a proof can
-    /// express, such as `ttl` or `if_match`.
+    /// Returns a field that affects the verdict but that no export or proof can express, such as
+    /// `ttl` or `if_match`.
     pub fn unportable_field(&self) -> Option<&str> {
         let annotations = self.annotations()?;
         let unchecked = annotations.unchecked.first().map(|field| &field.name);

@@ -1,15 +1,15 @@
-//! A history as bytes that need no parsing: `history.sqh`, beside the JSON lines of a run.
+//! Defines the binary history format, `history.sqh`, which is saved beside a run's JSON lines.
 //!
-//! It holds everything that the judge looks at, so that it is judged to the byte as its JSON lines
-//! are. The lines stay the record: a run is always judged by them, and this file only where it is
-//! named itself. To prove that it belongs to the lines beside it one would have to read and hash
-//! all of them, which costs about as much as reading them on two cores; without the proof a stale
-//! one would be judged in the place of lines that somebody has mended.
+//! The file holds everything that the checker uses, so both forms give byte-identical results. The
+//! JSON lines remain authoritative: a run is always checked from them, and the binary file only
+//! when it is named explicitly. Proving that it matches the lines would mean hashing all of them,
+//! which costs about as much as parsing them on two cores. Without that proof, a stale binary file
+//! could be checked in place of lines that were edited.
 //!
 //! ```text
-//! magic      8 bytes    89 S Q H 0d 0a 1a 0a (as PNG's: a transfer as text breaks it)
+//! magic      8 bytes    89 S Q H 0d 0a 1a 0a (as in PNG, a text-mode transfer breaks it)
 //! version    u32        2
-//! tables     section    header, cut line, marks, names, values
+//! tables     section    header, truncated line, non-client events, names, values
 //! operations section*   up to 16,384 operations of 60 bytes each
 //! end        section    of length 0
 //!
@@ -17,10 +17,9 @@
 //! text       length u32, UTF-8
 //! ```
 //!
-//! All numbers are little-endian. Nothing of the file is trusted: memory grows with the bytes that
-//! came, never with a length that was told, and every number is looked at before it names
-//! something. One thing is believed: that a process does one thing at a time, which the reader of
-//! the lines had seen to.
+//! All numbers are little-endian. The file is untrusted: memory grows with the bytes actually read,
+//! never with a declared length, and every index is validated before use. The one assumption is
+//! that each process runs one operation at a time, which the JSON reader checked.
 
 mod checksum;
 mod read;
@@ -31,23 +30,23 @@ pub(super) use self::checksum::checksum;
 pub(crate) use self::read::read;
 pub use self::write::write_binary;
 
-/// What every file begins with.
+/// Signature at the start of every binary history.
 pub(crate) const MAGIC: [u8; 8] = *b"\x89SQH\r\n\x1a\n";
 
-/// The version we write and read.
+/// The only format version that is written and read.
 const VERSION: u32 = 2;
 
-/// Bytes of an operation.
+/// Size of one encoded operation.
 const ROW_BYTES: usize = 60;
 
-/// Operations of a section: a mebibyte stays in a core's cache between reading and taking apart.
+/// Operations per section. About 1 MiB stays in a core's cache between reading and decoding.
 const SECTION_ROWS: usize = 16_384;
 
-/// Tags of the values that are not numbers themselves.
+/// Type tags of the entries in the value table.
 const TEXT: u8 = 0;
 const PAIR: u8 = 1;
 
-/// Functions by number; other names follow in their order.
+/// Function codes. Other functions are numbered from `FIRST_OTHER` in name table order.
 const READ: u32 = 0;
 const WRITE: u32 = 1;
 const CAS: u32 = 2;

@@ -1,9 +1,7 @@
-//! A history built line by line in memory, by whoever would else write a file and read it again:
-//! the same lines, without the text.
+//! Builds a history in memory, event by event, without writing and parsing JSON lines.
 //!
-//! A simulator plays ten runs in the time that reading one takes. What it gives here is its own
-//! word, not a stranger's, so a line that contradicts the others is a broken rule of ours and
-//! panics.
+//! The simulator uses this because it executes ten runs in the time needed to parse one. The input
+//! is trusted: a line that contradicts the others is a bug in Squall, and panics.
 
 use rustc_hash::FxHashMap;
 
@@ -15,16 +13,16 @@ use super::values::ValueId;
 use super::write::{LineValue, OperationLine};
 use super::{History, Mark};
 
-/// A history that grows.
+/// Builds a [`History`] incrementally from trusted events.
 #[derive(Debug, Default)]
 pub struct HistoryBuilder {
     history: History,
-    /// The place of each process's open operation. Never iterated: its order is nobody's.
+    /// Index of each process's pending operation. Never iterated, as its order is arbitrary.
     open: FxHashMap<u64, usize>,
 }
 
 impl HistoryBuilder {
-    /// A history of a run of ours, whose first line is its header.
+    /// Starts a history whose first line is `header`.
     pub fn new(header: Header) -> HistoryBuilder {
         let mut builder = HistoryBuilder::default();
         builder.history.header = Some(header);
@@ -32,11 +30,11 @@ impl HistoryBuilder {
         builder
     }
 
-    /// Adds the line of an operation.
+    /// Appends the invocation or completion of a client operation.
     ///
     /// # Panics
-    /// If the process has an operation open and begins another, or has none and ends one, or if
-    /// there are more names or lines than a history can hold.
+    /// If a process invokes an operation while one is pending, or completes one while none is, or
+    /// if there are more names or lines than a history can hold.
     pub fn operation(&mut self, line: &OperationLine<'_>) {
         self.history.lines += 1;
         match line.kind {
@@ -45,14 +43,14 @@ impl HistoryBuilder {
         }
     }
 
-    /// Adds a line that is no operation.
+    /// Appends a non-client event.
     pub fn event(&mut self, event: Event) {
         self.history.lines += 1;
         let line = self.history.lines;
         self.history.marks.push(Mark { line, event });
     }
 
-    /// The history; what is still open stays open.
+    /// Returns the history. Operations that are still pending remain indeterminate.
     pub fn finish(self) -> History {
         self.history
     }

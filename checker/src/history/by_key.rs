@@ -4,12 +4,11 @@
 use super::History;
 use super::operation::KeyId;
 
-/// The operations sorted by key, in one array: a history may have a million keys.
+/// Operation indices grouped by key, in one array because a history may have a million keys.
 pub(crate) struct ByKey {
-    /// Places in [`History::operations`], key after key; within a key in their order.
+    /// Indices into [`History::operations`], grouped by key and ascending within each key.
     places: Vec<u32>,
-    /// Where each key's places begin: first those without a key, then key after key. The end of one
-    /// is the begin of the next.
+    /// Offset of each key's group in `indices`, keyless operations first, plus a final end offset.
     begins: Vec<usize>,
 }
 
@@ -33,7 +32,7 @@ impl ByKey {
         ByKey { places, begins }
     }
 
-    /// The keys that have operations.
+    /// Returns the keys that have at least one operation.
     pub(crate) fn keys(&self) -> impl Iterator<Item = Option<KeyId>> {
         let slots = self.begins.windows(2).enumerate().filter(|(_, bounds)| bounds[0] < bounds[1]);
         slots.map(|(slot, _)| slot.checked_sub(1).and_then(KeyId::new))

@@ -1,12 +1,11 @@
-//! A file of lines, read in chunks, parsed on several threads, put together in the file's order.
+//! Reads a line-based file in chunks, parses them in parallel, and consumes the lines in order.
 //!
-//! Each step does three things side by side: the next chunk is read, the one before is parsed in
-//! pieces that end at line ends, and what was parsed of the one before that is taken up, line by
-//! line. Parsing knows nothing but its bytes; whatever depends on what came before (numbers of
-//! names, processes, errors) happens in taking up, which goes through the file once from front to
-//! back. So neither the number of threads nor the places where chunks end can be seen in a history
-//! or an error; a test holds that for chunks of a few bytes. At any time three chunks are in
-//! memory, however long the file is.
+//! The pipeline has three concurrent stages: read the next chunk, parse the current one in pieces
+//! that end at line boundaries, and consume the parsed lines of the previous one. Parsing is
+//! stateless. Everything that depends on earlier lines (interning, pairing, errors) happens while
+//! consuming, which is sequential. Neither the thread count nor the chunk boundaries can therefore
+//! affect a history or an error; a test checks this with chunks of a few bytes. Three chunks are in
+//! memory at any time, however long the file is.
 
 use std::io::{self, ErrorKind, Read};
 use std::ops::Range;
@@ -16,70 +15,68 @@ use super::error::{ReadError, ReadErrorKind};
 use super::read::LINE_BYTES_MAX;
 use crate::parallel;
 
-/// How a file is read. Nothing of it can be seen in what is read.
+/// Thread count and chunk size for reading a file. Neither affects the result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Chunking {
-    /// Threads that read, parse and take up; 0 counts as 1.
+    /// Number of threads that read, parse and consume chunks; 0 counts as 1.
     pub threads: usize,
-    /// Bytes read at once. A longer line makes its chunk longer.
+    /// Chunk size in bytes. A chunk grows if a single line is longer.
     pub bytes: usize,
 }
 
 impl Chunking {
-    /// The usual chunks, on so many threads.
+    /// Returns the default chunk size with the given number of threads.
     pub fn on_threads(threads: usize) -> Chunking {
         Chunking { threads, ..Chunking::default() }
     }
 }
 
 impl Default for Chunking {
-    /// One thread. 2 MiB: with what is parsed of them, chunks stay in a core's cache until they are
-    /// taken up; starting threads for each costs less than a tenth of parsing it.
+    /// One thread and 2 MiB chunks. At that size a chunk and its rows stay in a core's cache until
+    /// they are consumed, and spawning threads costs less than a tenth of parsing it.
     fn default() -> Chunking {
         Chunking { threads: 1, bytes: 2 << 20 }
     }
 }
 
-/// Most pieces of a chunk per thread, so that a slow piece at the end keeps nobody waiting long.
+/// Maximum pieces per thread and chunk. Several keep a slow last piece from stalling the rest.
 const PIECES_PER_THREAD: usize = 4;
 
-/// A smaller piece is not worth a thread, unless chunks are small too.
+/// Smallest piece that is worth a parallel task, unless the chunks are small too.
 const PIECE_BYTES_MIN: usize = 64 << 10;
 
-/// Room for the begin of a file.
+/// Initial size of the read buffer.
 const FIRST_BYTES: usize = 16 << 10;
 
-/// A longer line is too long in every format (some count its line end, which may be two bytes).
+/// A longer line is too long in every format. Some count the line ending of up to two bytes.
 const UNFINISHED_BYTES_MAX: usize = LINE_BYTES_MAX + 2;
 
-/// What reads one format of lines.
+/// A reader of one line-based format: a stateless fast-path parser and an in-order consumer.
 pub(crate) trait LineReader: Send {
-    /// What is known of a line of the usual spelling from its bytes alone.
+    /// A line as parsed by the fast path, without any context.
     type Row: Send + Sync;
 
-    /// About the length of a line, with which room for rows is made.
+    /// Typical length of a line, used to preallocate rows.
     const LINE_BYTES_USUAL: usize;
 
-    /// The line that begins at `begin` of `piece`, and where the line after it begins; `None` if it
-    /// is not of the usual spelling, or does not end within the piece.
+    /// Parses the line at offset `begin` and returns it with the offset of the next line. Returns
+    /// `None` if the line does not fit the fast path or does not end within `piece`.
     fn parse(piece: &[u8], begin: usize) -> Option<(Self::Row, usize)>;
 
-    /// Takes up the next lines of the file, which were parsed. `piece` are the bytes that they were
-    /// parsed among.
+    /// Consumes the next lines of the file, which the fast path parsed from `piece`.
     fn take_rows(&mut self, piece: &[u8], rows: &[Self::Row]) -> Result<(), ReadError>;
 
-    /// Takes up the next line of the file, whatever its spelling. Only the file's last line may
-    /// have no end.
+    /// Consumes the next line on the slow path. Only the file's last line may lack a newline.
     fn take_line(&mut self, line: &[u8]) -> Result<(), ReadError>;
 
-    /// An error at the line after the last one taken up.
+    /// Creates an error located at the line after the last consumed one.
     fn error_at_next(&self, kind: ReadErrorKind) -> ReadError;
 }
 
-/// Reads all lines of `source`.
+/// Reads all lines of `source` and passes them to `consumer` in order.
 ///
 /// # Errors
-/// The first of the file, in the order of its lines.
+/// Returns the first error in line order.
 pub(crate) fn read<L: LineReader>(
     source: impl Read + Send,
     lines: &mut L,
@@ -110,8 +107,7 @@ pub(crate) fn read<L: LineReader>(
     Ok(())
 }
 
-/// Takes up what stands behind the whole lines of the last chunk, and gives the chunk's memory
-/// back.
+/// Handles the partial line or error that ends the last chunk. Returns the buffer for reuse.
 fn finish<L: LineReader>(chunk: Chunk, lines: &mut L) -> Result<Vec<u8>, ReadError> {
     match chunk.end {
         Some(End::OfFile) if !chunk.rest().is_empty() => lines.take_line(chunk.rest())?,
@@ -124,14 +120,14 @@ fn finish<L: LineReader>(chunk: Chunk, lines: &mut L) -> Result<Vec<u8>, ReadErr
     Ok(chunk.bytes)
 }
 
-/// Bytes of the file that begin with a line.
+/// A block of the file that starts at a line boundary.
 struct Chunk {
     bytes: Vec<u8>,
-    /// How many of them were read.
+    /// Number of bytes of `bytes` that have been read.
     filled: usize,
-    /// How many of those are whole lines.
+    /// Length of the prefix that consists of complete lines.
     whole: usize,
-    /// Why there is no chunk after it.
+    /// The reason why this is the last chunk, if it is.
     end: Option<End>,
 }
 
@@ -146,7 +142,7 @@ impl Chunk {
         &self.bytes[self.whole..self.filled]
     }
 
-    /// Its whole lines, cut into pieces of whole lines.
+    /// Splits the complete lines into ranges that end at line boundaries.
     fn pieces(&self, chunking: Chunking) -> Vec<Range<usize>> {
         let share = self.whole / (PIECES_PER_THREAD * chunking.threads.max(1));
         let size = share.max(PIECE_BYTES_MIN.min(chunking.bytes / 4)).max(1);
@@ -170,14 +166,13 @@ struct Feed<S> {
 }
 
 impl<S: Read> Feed<S> {
-    /// The next chunk, in `buffer`, which is used again. It begins with what the chunk before did
-    /// not end.
+    /// Reads the next chunk into `buffer`, starting with the previous chunk's partial last line.
     fn next(&mut self, mut buffer: Vec<u8>, unfinished: &[u8]) -> Chunk {
-        // Most files are small, and memory that is never used costs time too.
+        // Start small: most files are small, and even unused memory takes time to zero.
         buffer.resize(buffer.len().max(self.bytes.min(FIRST_BYTES)).max(unfinished.len() + 1), 0);
         buffer[..unfinished.len()].copy_from_slice(unfinished);
         let mut filled = unfinished.len();
-        // Behind the last line end among the first `searched` bytes.
+        // `complete_len` is the offset after the last newline in the first `searched` bytes.
         let (mut whole, mut searched) = (0, filled);
         let end = loop {
             if filled == buffer.len() && filled < self.bytes {
@@ -206,13 +201,13 @@ impl<S: Read> Feed<S> {
     }
 }
 
-/// The place behind the last line end from `begin` to `end`.
+/// Returns the offset after the last newline in `start..end`.
 fn line_end(bytes: &[u8], begin: usize, end: usize) -> Option<usize> {
     let place = bytes[begin..end].iter().rposition(|&byte| byte == b'\n')?;
     Some(begin + place + 1)
 }
 
-/// What was parsed of a piece: rows, and between them lines of other spellings.
+/// The parsed part of a chunk: fast-path rows, interleaved with lines for the slow path.
 struct Piece<R> {
     place: Range<usize>,
     rows: Vec<R>,
@@ -220,9 +215,9 @@ struct Piece<R> {
 }
 
 struct Other {
-    /// How many rows of the piece stand before it.
+    /// Number of rows of the piece that precede this line.
     rows_before: usize,
-    /// Where it stands in the piece.
+    /// Byte range of the line within the piece.
     line: Range<usize>,
 }
 
@@ -264,10 +259,10 @@ impl<R> Piece<R> {
     }
 }
 
-/// One of the things that a step does side by side.
+/// A unit of work in one step of the read, parse and consume pipeline.
 enum Task<'a, S, L: LineReader> {
     TakeUp(Mutex<&'a mut L>, &'a Chunk, &'a [Piece<L::Row>]),
-    /// With memory to use again, and the chunk before.
+    /// Reads the next chunk, given a buffer to reuse and the previous chunk.
     Read(Mutex<(&'a mut Feed<S>, Vec<u8>)>, &'a Chunk),
     Parse(&'a Chunk, Range<usize>),
 }
@@ -278,7 +273,7 @@ enum Done<R> {
     Parsed(Piece<R>),
 }
 
-/// What is to be done of these two chunks, and of the one after them.
+/// Returns the tasks of one step: consume `parsed`, parse `unparsed`, and read the next chunk.
 fn tasks<'a, S, L: LineReader>(
     feed: &'a mut Feed<S>,
     lines: &'a mut L,
@@ -301,7 +296,7 @@ fn tasks<'a, S, L: LineReader>(
 }
 
 impl<S: Read + Send, L: LineReader> Task<'_, S, L> {
-    /// Taking up cannot be shared, and reading may have to wait: these begin first.
+    /// Returns the start priority. Consuming is sequential and reading may block, so they go first.
     fn weight(&self) -> u64 {
         match self {
             Task::TakeUp(..) => 2,
@@ -310,8 +305,7 @@ impl<S: Read + Send, L: LineReader> Task<'_, S, L> {
         }
     }
 
-    // Each task is done once, by one thread, so that no lock is ever waited for, and none is
-    // poisoned.
+    // Each task runs once, on one thread, so the locks are never contended or poisoned.
     fn work(&self) -> Done<L::Row> {
         match self {
             Task::TakeUp(lines, chunk, pieces) => {

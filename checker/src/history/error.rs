@@ -1,28 +1,27 @@
-//! What can be wrong with a history file, and where.
+//! Defines the errors of reading a history file, with their locations.
 
 use std::fmt;
 use std::io;
 
 use super::event::EventType;
 
-/// A history that cannot be read: the place and the reason.
+/// An error in reading a history, with its location in the file.
 #[derive(Debug, thiserror::Error)]
 pub struct ReadError {
-    /// The line, counted from 1.
+    /// Line number, counted from 1.
     pub line: u64,
-    /// The column in bytes, counted from 1, where the text itself is wrong.
+    /// Column in bytes, counted from 1, if the error has a position within the line.
     pub column: Option<usize>,
-    /// The operation, counted from 0 in the file's order, where the format counts operations rather
-    /// than lines.
+    /// Index of the operation in file order, from 0, for formats that are not line-based.
     pub operation: Option<u64>,
-    /// What is wrong.
+    /// The cause of the error.
     #[source]
     pub kind: ReadErrorKind,
 }
 
 impl fmt::Display for ReadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Nothing of it is a line.
+        // These errors have no line number.
         if let ReadErrorKind::Binary(_) | ReadErrorKind::Foreign(_) | ReadErrorKind::Meaning(_) =
             self.kind
         {
@@ -39,205 +38,205 @@ impl fmt::Display for ReadError {
     }
 }
 
-/// What is wrong with a line.
+/// The reason why a history cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReadErrorKind {
     /// The source could not be read.
     #[error("cannot read the history: {0}")]
     Io(#[from] io::Error),
-    /// Not the JSON of an event.
+    /// The line is not a valid JSON event.
     #[error("invalid history event: {0}")]
     Json(String),
-    /// Not the JSON of a whole operation, in a file with one operation per line.
+    /// The line is not a valid JSON operation, in a file with one operation per line.
     #[error("invalid operation record: {0}")]
     Row(String),
-    /// No binary history, or a damaged one.
+    /// The file is not a binary history, or is corrupt.
     #[error(
         "cannot read the binary history: {0}; use the JSON lines file that it was created from"
     )]
     Binary(String),
-    /// A file of another kind: what it is, and what to do with it.
+    /// The file is not a history. The message says what it is and what to do with it.
     #[error("this file is not a history: it is {0}")]
     Foreign(String),
-    /// Not EDN.
+    /// The text is not valid EDN.
     #[error("invalid EDN: {0}")]
     Edn(String),
-    /// EDN, or a line of a log, that is no operation of a history.
+    /// An EDN form or log line does not describe a valid operation.
     #[error("invalid operation: {0}")]
     Operation(String),
-    /// What the user says of the file cannot be.
+    /// The user's options for interpreting the file do not fit it.
     #[error("{0}")]
     Meaning(String),
-    /// An operation whose text is past [`LINE_BYTES_MAX`](super::read::LINE_BYTES_MAX).
+    /// An operation is longer than [`LINE_BYTES_MAX`](super::read::LINE_BYTES_MAX).
     #[error("the operation is longer than {limit} bytes")]
     OperationTooLong {
-        /// The bound.
+        /// Maximum length in bytes.
         limit: usize,
     },
-    /// Some operations have an `:index`, this one does not, or the other way round.
+    /// Some operations have an `:index` and others do not.
     #[error(
         "only some operations have an `:index`; add it to all operations or remove it from all"
     )]
     PartialIndices,
-    /// Two operations of one index.
+    /// Two operations have the same `:index`.
     #[error("two operations have the same `:index`, {index}")]
     DuplicateIndex {
-        /// The index.
+        /// The duplicated index.
         index: u64,
     },
-    /// A line past [`LINE_BYTES_MAX`](super::read::LINE_BYTES_MAX), which is refused before it is
+    /// A line exceeds [`LINE_BYTES_MAX`](super::read::LINE_BYTES_MAX); it is rejected before it is
     /// stored.
     #[error("the line is longer than {limit} bytes")]
     LineTooLong {
-        /// The bound.
+        /// Maximum length in bytes.
         limit: usize,
     },
-    /// A header of another format.
+    /// The header declares an unsupported format version.
     #[error(
         "the history has format version {found}, but this Squall reads version {supported}; use \
          the Squall release that wrote the history"
     )]
     FormatVersion {
-        /// What the header says.
+        /// The version in the header.
         found: u32,
-        /// What we read.
+        /// The version that this release reads.
         supported: u32,
     },
-    /// Two open operations of one process.
+    /// A process invokes an operation while another one is pending.
     #[error(
         "process {process} invokes `{f}` while its operation from line {open_line} is still \
          pending; a process can run only one operation at a time"
     )]
     TwoOpenOperations {
-        /// The process.
+        /// ID of the offending process.
         process: u64,
-        /// The second operation.
+        /// Function of the second operation.
         f: String,
         /// The line of the first invocation.
         open_line: u64,
     },
-    /// An invocation by a process that ended.
+    /// A process invokes an operation after its previous one ended in `info`.
     #[error(
         "process {process} invokes `{f}` after its previous operation ended in `info` on line \
          {retired_line}; after `info`, a client must continue under a new process number"
     )]
     RetiredProcess {
-        /// The process.
+        /// ID of the offending process.
         process: u64,
-        /// The operation.
+        /// Function of the new operation.
         f: String,
-        /// The line of the `info`.
+        /// Line of the `info` completion.
         retired_line: u64,
     },
-    /// What is wrong with an event of a client that the file calls by name.
+    /// An error in an event of a client that the file identifies by name.
     #[error("{0}")]
     OfClient(String),
-    /// A completion of nothing.
+    /// A completion has no pending invocation.
     #[error("process {process} has a completion (`{kind}`) but no pending invocation", kind = kind_name(*.kind))]
     NothingOpen {
-        /// The process.
+        /// ID of the offending process.
         process: u64,
-        /// What the line says.
+        /// Event type of the completion.
         kind: EventType,
     },
-    /// A completion of something else.
+    /// A completion's function or key differs from its invocation's.
     #[error(
         "process {process} completes an operation with {field} `{found}`, but its invocation on \
          line {invoke_line} has `{expected}`"
     )]
     OtherOperation {
-        /// The process.
+        /// ID of the offending process.
         process: u64,
-        /// `function` or `key`.
+        /// The field that differs: `function` or `key`.
         field: &'static str,
-        /// What the completion says.
+        /// The field's value in the completion.
         found: String,
-        /// What the invocation says.
+        /// The field's value in the invocation.
         expected: String,
-        /// The invocation's line.
+        /// Line number of the invocation.
         invoke_line: u64,
     },
-    /// A read that says that it saw something, but not what.
+    /// A read completes with `ok` but has no value.
     #[error(
         "process {process} completes its `read` from line {invoke_line} with `ok` but no `value`; \
          use `null` for a read that found no value"
     )]
     ReadWithoutValue {
-        /// The process.
+        /// ID of the offending process.
         process: u64,
-        /// The invocation's line.
+        /// Line number of the invocation.
         invoke_line: u64,
     },
-    /// A write of one value that is acknowledged as a write of another.
+    /// A write completes with a different value from the one it was invoked with.
     #[error(
         "process {process} completes its `write` with value {found}, but its invocation on line \
          {invoke_line} has value {expected}"
     )]
     OtherValue {
-        /// The process.
+        /// ID of the offending process.
         process: u64,
-        /// What the completion says.
+        /// The value in the completion.
         found: String,
-        /// What the invocation says.
+        /// The value in the invocation.
         expected: String,
-        /// The invocation's line.
+        /// Line number of the invocation.
         invoke_line: u64,
     },
-    /// A process whose time runs backwards.
+    /// An invocation is timestamped before the previous completion of its process.
     #[error(
         "process {process} invokes `{f}` at {invoked_ns} ns, before its previous operation \
          completed (line {completed_line}, at {completed_ns} ns); a process can run only one \
          operation at a time"
     )]
     InvokedBeforeCompleted {
-        /// The process.
+        /// ID of the offending process.
         process: u64,
-        /// The operation.
+        /// Function of the invoked operation.
         f: String,
-        /// The invocation's time.
+        /// Timestamp of the invocation.
         invoked_ns: u64,
-        /// The line of the completion before it.
+        /// Line number of the previous completion.
         completed_line: u64,
-        /// That completion's time.
+        /// Timestamp of the previous completion.
         completed_ns: u64,
     },
-    /// A completion before its invocation.
+    /// A completion is timestamped before its invocation.
     #[error(
         "process {process} completes an operation at {completed_ns} ns, before it was invoked \
          (line {invoke_line}, at {invoked_ns} ns)"
     )]
     CompletedBeforeInvoked {
-        /// The process.
+        /// ID of the offending process.
         process: u64,
-        /// The completion's time.
+        /// Timestamp of the completion.
         completed_ns: u64,
-        /// The invocation's time.
+        /// Timestamp of the invocation.
         invoked_ns: u64,
-        /// The invocation's line.
+        /// Line number of the invocation.
         invoke_line: u64,
     },
-    /// A time past 146 years.
+    /// A timestamp exceeds 2^62 ns, about 146 years.
     #[error(
         "time {time_ns} ns exceeds the limit of 2^62 ns; times must be nanoseconds since the \
          start of the run"
     )]
     TimeTooLarge {
-        /// The time.
+        /// The offending timestamp.
         time_ns: u64,
     },
-    /// A value that is nested too deep to be compared.
+    /// A value is nested too deeply to be compared.
     #[error("the value is nested more than {limit} levels deep")]
     ValueTooDeep {
-        /// The bound.
+        /// Maximum nesting depth.
         limit: usize,
     },
-    /// More names than the compact form can number.
+    /// The history has more names or entries than the compact IDs can represent.
     #[error("the history exceeds the limit of {limit} {what}")]
     TooMany {
-        /// What there is too much of.
+        /// Plural noun for the things that exceed the limit.
         what: &'static str,
-        /// The bound.
+        /// Maximum supported count.
         limit: u64,
     },
 }

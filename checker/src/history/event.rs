@@ -1,34 +1,33 @@
-//! One line of a history file, with every field, known or not.
+//! Defines one line of a history file, keeping both known and unknown fields.
 //!
-//! The shapes are in docs/internals/history.md; the meaning of the types is Jepsen's.
+//! docs/internals/history.md specifies the format. The event types mean the same as in Jepsen.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// What a line says about its operation.
+/// Jepsen's `:type`: whether a line is an invocation, or which kind of completion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum EventType {
-    /// The operation begins: stamped right before the request is handed to the socket.
+    /// The operation starts. Timestamped just before the request is written to the socket.
     Invoke,
-    /// It happened, and the value says what was seen.
+    /// The operation took effect, and the value is its result.
     Ok,
-    /// It certainly did not happen and never will.
+    /// The operation definitely did not take effect and never will.
     Fail,
-    /// It may have happened, then or later: open to the end of time. Also the type of every line
-    /// that is not an operation.
+    /// The operation is indeterminate: it may take effect at any later time, or never. Non-client
+    /// events also have this type.
     Info,
 }
 
-/// Who acts: a logical single-threaded process (a number) or a named actor such as `nemesis` or
-/// `harness`.
+/// The source of an event: a numbered single-threaded process, or a named actor such as `nemesis`
+/// or `harness`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Process {
-    /// A client's process. After an operation that ended in `info` its client goes on under a new
-    /// number.
+    /// A client process. After an `info` completion, the client continues under a new number.
     Client(u64),
     /// An actor that issues no operations.
     Named(String),
@@ -46,40 +45,40 @@ impl fmt::Display for Process {
 /// One line of a history file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Event {
-    /// Identity only; order is by time. 0 where a foreign file has none.
+    /// Identifies the event; ordering is by time. 0 if an external file has no index.
     #[serde(default)]
     pub index: u64,
-    /// Nanoseconds on the clock the header names.
+    /// Timestamp in nanoseconds, on the clock that the header describes.
     pub time: u64,
-    /// What the line says.
+    /// Whether this is an invocation, or which kind of completion.
     #[serde(rename = "type")]
     pub kind: EventType,
-    /// Who acts.
+    /// The client process or named actor that caused the event.
     pub process: Process,
-    /// The operation's or mark's name: `read`, `write`, `partition`, `phase`, …
+    /// Name of the operation or non-client event: `read`, `write`, `partition`, `phase`, …
     #[serde(deserialize_with = "super::line::name")]
     pub f: String,
-    /// The object acted on; absent for marks and for whole-store operations.
+    /// The key acted on. Absent for non-client events and whole-store operations.
     #[serde(
         default,
         deserialize_with = "super::line::optional_name",
         skip_serializing_if = "Option::is_none"
     )]
     pub key: Option<String>,
-    /// The argument (invoke) or what was seen (ok).
+    /// The argument of an invocation, or the result of an `ok` completion.
     #[serde(default)]
     pub value: Value,
-    /// The node that was asked.
+    /// The node that the request was sent to.
     #[serde(
         default,
         deserialize_with = "super::line::optional_name",
         skip_serializing_if = "Option::is_none"
     )]
     pub node: Option<String>,
-    /// Why a `fail` or `info`: `{"kind": "timeout", …}`.
+    /// The cause of a `fail` or `info`, such as `{"kind": "timeout", …}`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<Value>,
-    /// Every other field, kept as it came.
+    /// All other fields, unchanged.
     #[serde(flatten)]
     pub extra: Map<String, Value>,
 }

@@ -1,8 +1,8 @@
-//! The fields of a foreign file for which an [`Operation`] has no member, such as `if_match`, `ttl`
-//! or Jepsen's `final?`.
+//! Stores the fields of an external file that an [`Operation`] has no member for, such as
+//! `if_match`, `ttl` or Jepsen's `final?`.
 //!
-//! They are stored by the line of the file, because lines stay the same when operations are
-//! filtered or sorted. Most histories have none and pay nothing for them.
+//! Fields are keyed by line number, which stays the same when operations are filtered or sorted.
+//! Most histories have no extra fields and pay nothing for them.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,14 +19,14 @@ use super::operation::Operation;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ExtraFields {
     names: Names,
-    /// The JSON texts of all values, one after the other.
+    /// The JSON texts of all values, concatenated.
     texts: String,
-    /// Sorted by line.
+    /// One entry per field, sorted by line.
     entries: Vec<Entry>,
-    /// The lines on which an operation ended with an unknown outcome, and their times. An
-    /// [`Operation`] of unknown outcome has no end, but its error may turn out to be an answer.
+    /// Line and time of each `info` completion. An indeterminate [`Operation`] stores no completion
+    /// time, but its error may later turn out to be a definite result.
     info_times: Vec<(u64, u64)>,
-    /// The fields that the reader has taken for the status of an operation.
+    /// Names of the fields that the reader used as an operation's status.
     pub(crate) status_names: Vec<String>,
 }
 
@@ -51,7 +51,7 @@ impl ExtraFields {
         self.entries.insert(index, entry);
     }
 
-    /// Records when the operation that ends on this line got its error.
+    /// Records the time of the `info` completion on `line`.
     pub(super) fn push_info_time(&mut self, line: u64, time_ns: u64) {
         self.info_times.push((line, time_ns));
     }
@@ -61,8 +61,8 @@ impl ExtraFields {
         self.names.iter()
     }
 
-    /// The table in which some fields are replaced by those that `replace` returns for their name and
-    /// value; `None` if it replaces none.
+    /// Returns a copy in which each field is replaced by the fields that `replace` returns for its
+    /// name and value, or `None` if no field is replaced.
     pub(crate) fn with_replacements(
         &self,
         replace: impl Fn(&str, &str) -> Option<Vec<(String, String)>>,
@@ -80,7 +80,7 @@ impl ExtraFields {
         Some(table)
     }
 
-    /// Each name with the first value that it has.
+    /// Returns each field name with its first value in the file.
     pub(crate) fn first_values(&self) -> impl Iterator<Item = (&str, &str)> {
         let mut is_seen = vec![false; self.names.len()];
         let firsts =
@@ -92,7 +92,7 @@ impl ExtraFields {
         (self.names.get(entry.name).unwrap_or_default(), &self.texts[entry.start..entry.end])
     }
 
-    /// The lines and times of the ends with an unknown outcome.
+    /// Returns the line and time of each `info` completion.
     pub(crate) fn info_times(&self) -> &[(u64, u64)] {
         &self.info_times
     }
@@ -105,7 +105,7 @@ impl ExtraFields {
             .map(|it| self.field(it))
     }
 
-    /// The fields of an operation's invocation, then those of its completion.
+    /// Returns the fields of an operation's invocation, then those of its completion.
     pub(crate) fn of_operation(&self, operation: &Operation) -> impl Iterator<Item = (&str, &str)> {
         let completion = operation.complete_line().filter(|line| *line != operation.invoke_line());
         let lines = std::iter::once(operation.invoke_line()).chain(completion);
@@ -114,8 +114,8 @@ impl ExtraFields {
 }
 
 impl History {
-    /// The fields of an operation that are not among its members, as names and JSON texts: first
-    /// those of its invocation, then those of its completion.
+    /// Returns an operation's extra fields as (name, JSON text): first those of its invocation,
+    /// then those of its completion.
     pub fn extra_fields(&self, operation: &Operation) -> impl Iterator<Item = (&str, &str)> {
         self.values
             .extra_fields
@@ -125,12 +125,12 @@ impl History {
             .flatten()
     }
 
-    /// The JSON text of one such field. The completion's value overrides the invocation's.
+    /// Returns the JSON text of an extra field. The completion's value overrides the invocation's.
     pub fn extra_field(&self, operation: &Operation, name: &str) -> Option<&str> {
         self.extra_fields(operation).filter(|(field, _)| *field == name).last().map(|it| it.1)
     }
 
-    /// The names of all such fields in the file.
+    /// Returns the names of all extra fields in the file.
     pub fn extra_field_names(&self) -> impl Iterator<Item = &str> {
         self.values.extra_fields.iter().flat_map(|fields| fields.names())
     }
@@ -141,18 +141,18 @@ impl History {
         self.values.extra_fields = (!is_empty).then(|| Arc::new(fields));
     }
 
-    /// The table of extra fields, for a reader that fills it.
+    /// Returns the table of extra fields for a reader to fill, creating it if needed.
     pub(crate) fn extra_fields_mut(&mut self) -> &mut ExtraFields {
         Arc::make_mut(self.values.extra_fields.get_or_insert_default())
     }
 
-    /// The table of extra fields, shared so that the history can be changed while it is read.
+    /// Returns a shared handle to the extra fields, which stays usable while the history changes.
     pub(crate) fn extra_field_table(&self) -> Arc<ExtraFields> {
         self.values.extra_fields.clone().unwrap_or_default()
     }
 }
 
-/// The fields of a JSON object in their order, with their values as they are written.
+/// Returns the fields of a JSON object in source order, with their values unparsed.
 ///
 /// # Errors
 /// If the text is not one object.
@@ -177,8 +177,8 @@ pub(crate) fn object_fields(json: &[u8]) -> serde_json::Result<Vec<(Text<'_>, &R
     Ok(fields)
 }
 
-/// The fields of a JSON line other than the `known` ones, of which it has at least `n_known`.
-/// Counting the colons spares most lines a second parse.
+/// Returns the fields of a JSON line that are not in `known`. The line has at least `n_known` known
+/// fields, so counting its colons spares most lines a second parse.
 pub(crate) fn other_fields<'a>(
     line: &'a [u8],
     known: &[&str],

@@ -1,11 +1,11 @@
-//! A line of a client's operation as our recorder spells it, read by hand.
+//! Parses client operation lines in the exact layout of Squall's recorder, bypassing serde.
 
 use super::event::EventType;
 use super::line::{Actor, Json, Line, Text};
 use super::values::ValueId;
 use crate::scanner::{Cursor, Span};
 
-/// What [`Line`] holds, as places in the bytes it was read from.
+/// The fields of a [`Line`], with strings as spans into the parsed buffer.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FastLine {
     time_ns: u64,
@@ -20,14 +20,14 @@ pub(super) struct FastLine {
 
 #[derive(Debug, Clone, Copy)]
 enum FastValue {
-    /// An integer or null.
+    /// An integer or null, which needs no interning.
     Known(ValueId),
     Json(Span),
 }
 
 impl FastLine {
-    /// The line that begins at `begin` of `piece` and where the one after it begins; `None` unless
-    /// it is spelled as usual, is of a client, and ends there.
+    /// Parses the line at offset `start` and returns it with the offset of the next line. Returns
+    /// `None` unless it is a complete client operation in the recorder's layout.
     #[inline]
     pub(super) fn parse(piece: &[u8], begin: usize) -> Option<(FastLine, usize)> {
         let mut cursor = Cursor::new(piece, begin);
@@ -67,8 +67,8 @@ impl FastLine {
         Some((line, cursor.place()))
     }
 
-    /// The line, as serde reads it. `piece` are the bytes it was read from, and `whole` is the same
-    /// where somebody looked whether it is text.
+    /// Resolves the spans to the line that serde would produce. `piece` is the parsed buffer, and
+    /// `utf8` is the same buffer if it is known to be valid UTF-8.
     #[inline]
     pub(super) fn line<'p>(self, piece: &'p [u8], whole: Option<&'p str>) -> Line<'p> {
         let read = |span: Span| whole.map_or_else(|| span.text(piece), |text| span.of_text(text));
@@ -84,7 +84,7 @@ impl FastLine {
                 FastValue::Json(span) => Json::Text(read(span)),
             }),
             node: self.node.map(text),
-            // An explicit null is no error.
+            // An explicit null counts as no error.
             error: self.error.map(read).filter(|error| *error != "null"),
         }
     }
@@ -97,7 +97,7 @@ fn value(cursor: &mut Cursor<'_>) -> Option<FastValue> {
     }
     let place = cursor.place();
     if let Some(value) = cursor.integer().and_then(ValueId::of_integer) {
-        // `1` may be the begin of `1.5`.
+        // `1` may be the start of `1.5`.
         if matches!(cursor.peek()?, b',' | b'}') {
             return Some(FastValue::Known(value));
         }

@@ -1,4 +1,4 @@
-//! Lines of change feeds: what a client asked a store to tell it, and what the store then told.
+//! Parses the change feed lines of a history: subscriptions, and the events that they delivered.
 //!
 //! ```text
 //! {"time":1,"type":"feed","process":"w1","f":"watch","prefix":"k","from":12,"node":"n2"}
@@ -9,8 +9,8 @@
 //! {"time":6,"type":"feed","process":"w1","closed":{"why":"compacted","compacted":15}}
 //! ```
 //!
-//! They have names and values of their own, so that nothing that is made of the operations changes
-//! them. A process has one feed at a time: `watch` begins a new opening.
+//! Feeds intern their keys and values separately, so normalising the operations does not change
+//! them. A process has one subscription at a time, and `watch` starts a new one.
 
 use std::borrow::Cow;
 
@@ -28,53 +28,53 @@ mod revision;
 pub(super) use self::fast_event::FastEvent;
 use self::revision::{Bookmark, Closed, Opened, Revision};
 
-/// All feeds of a history.
+/// All change feeds of a history.
 #[derive(Debug, Clone, Default)]
 pub struct Feeds {
-    /// Each time that a feed was opened, in the order of the lines.
+    /// All subscriptions, in line order.
     pub openings: Vec<Opening>,
-    /// The keys of the events.
+    /// Interned keys of the events.
     pub keys: Names,
-    /// Their values that are neither integers nor null.
+    /// Interned event values that are neither integers nor null.
     texts: Names,
-    /// The last opening of each process. Never iterated: its order is nobody's.
+    /// Index of each process's latest subscription. Never iterated, as its order is arbitrary.
     latest: FxHashMap<String, usize>,
 }
 
-/// A feed from its opening to its end.
+/// One subscription to a change feed, from the `watch` request until it closes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Opening {
-    /// Whose it is.
+    /// Name of the subscribing process.
     pub process: String,
-    /// The node that was asked, if it is known.
+    /// The node that served the subscription, if known.
     pub node: Option<String>,
-    /// The line that asked for it.
+    /// Line number at which the subscription starts.
     pub line: u64,
-    /// Which changes were asked for; `None` if no line says it.
+    /// The keys that were subscribed to, or `None` if there is no `watch` line.
     pub filter: Option<Filter>,
-    /// The first revision that was asked for; `None` if it is what comes next.
+    /// The requested start revision, or `None` to start with the next change.
     pub from: Option<i64>,
-    /// When the store said that it begins, in nanoseconds, and at which revision it then was.
+    /// Time in nanoseconds at which the store confirmed the subscription, and its revision then.
     pub opened: Option<(u64, Option<i64>)>,
-    /// What came, in its order.
+    /// The delivered events and bookmarks, in arrival order.
     pub items: Vec<Item>,
-    /// How it ended; `None` if no line says it.
+    /// How the subscription ended, or `None` if there is no `closed` line.
     pub closed: Option<End>,
 }
 
-/// Which changes a feed shows.
+/// The keys that a subscription covers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Filter {
-    /// All.
+    /// All keys.
     Everything,
-    /// Those of one key.
+    /// A single key.
     Key(String),
-    /// Those of the keys that begin so.
+    /// All keys with this prefix.
     Prefix(String),
 }
 
 impl Filter {
-    /// Whether changes of this key are shown.
+    /// Returns whether the filter covers `key`.
     pub fn allows(&self, key: &str) -> bool {
         match self {
             Filter::Everything => true,
@@ -84,67 +84,68 @@ impl Filter {
     }
 }
 
-/// How a feed ended.
+/// When and why a subscription ended.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct End {
-    /// When, in nanoseconds.
+    /// Time at which the subscription closed.
     pub time_ns: u64,
-    /// Its line.
+    /// Line number of the `closed` line.
     pub line: u64,
-    /// Why, as the store or the recorder said it.
+    /// The reason given by the store or the recorder.
     pub why: String,
-    /// Up to this revision the store had forgotten the changes.
+    /// The revision up to which the store had compacted its changes.
     pub compacted: Option<i64>,
-    /// For how long nothing more came after everything was healed, in milliseconds.
+    /// How long the feed had been idle at the end, after all faults were healed.
     pub waited_ms: Option<u64>,
 }
 
-/// One thing that came.
+/// An event or bookmark that a subscription delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Item {
-    /// When it was read, in nanoseconds.
+    /// Time at which the client received the item.
     pub time_ns: u64,
-    /// Its revision, if it has one.
+    /// The store's revision for the item, if it has one.
     pub revision: Option<i64>,
-    /// Its line.
+    /// Line number in the history file.
     pub line: u32,
-    /// What it is.
+    /// The event's key and value, or that the item is a bookmark.
     pub what: What,
 }
 
-/// What a feed sends.
+/// The payload of a feed item: a change event or a bookmark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum What {
-    /// A change of the key at this place of [`Feeds::keys`].
+    /// A change of one key.
     Event {
-        /// The key.
+        /// Index of the key in [`ChangeFeeds::keys`].
         key: u32,
-        /// What it was changed to.
+        /// The new value of the key.
         value: Content,
-        /// Which one it is in its message; `None` if nobody knows what came together.
+        /// Position of the event in its message, or `None` if message boundaries are unknown.
         place: Option<u32>,
     },
-    /// All changes up to its revision have been sent.
+    /// A notice that all changes up to the item's revision have been sent.
     Bookmark,
 }
 
-/// A value as events and operations are compared: `"17"` is 17, as many stores keep texts.
+/// A value normalised for matching events to writes. `"17"` equals 17, as many stores keep strings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Content {
-    /// A key that was deleted.
+    /// No value: the key was deleted.
     Null,
-    /// An integer.
+    /// An integer, or a string that is the canonical form of one.
     Integer(i64),
-    /// A text, by its number.
+    /// Any other value, by its interned ID.
     Text(u32),
 }
 
 impl Content {
-    /// The value of an event that has none: it may be any change of its key.
+    /// Placeholder for an event without a value, which matches any change of its key.
     pub(crate) const UNSTATED: Content = Content::Text(u32::MAX);
 }
 
-/// The text of a value of JSON that is neither null nor an integer.
+/// Normalises JSON text to a feed value. `intern` assigns IDs to values other than null and
+/// integers.
 pub(crate) fn content(json: &str, mut number: impl FnMut(&str) -> u32) -> Content {
     let integer = |text: &str| {
         let is_plain =
@@ -159,7 +160,7 @@ pub(crate) fn content(json: &str, mut number: impl FnMut(&str) -> u32) -> Conten
             Ok(text) => text.0,
             Err(_) => json.into(),
         },
-        // White space says nothing.
+        // Serialise again, so that white space does not affect equality.
         Some(b'{' | b'[') => match serde_json::from_str::<serde_json::Value>(json) {
             Ok(value) => value.to_string().into(),
             Err(_) => json.into(),
@@ -211,17 +212,17 @@ struct Change<'a> {
     revision: Option<Revision>,
 }
 
-/// A null is a delete, which a missing value is not.
+/// Deserialises null as `Some`, because null means a delete and a missing value does not.
 fn even_if_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<&'de RawValue>, D::Error> {
     <&RawValue>::deserialize(from).map(Some)
 }
 
-/// Whether a line may be one of a feed. Cheap, and sure only where it says no.
+/// Cheaply tests whether `text` may be a feed line. Has false positives but no false negatives.
 fn may_be_feed(text: &[u8]) -> bool {
     memchr::memmem::find(text, b"\"feed\"").is_some()
 }
 
-/// Whether a text of JSON says that it is a line of a feed.
+/// Returns whether `text` is a JSON object whose `type` is `feed`.
 pub(crate) fn is_feed(text: &[u8]) -> bool {
     #[derive(Deserialize)]
     struct Kind<'a> {
@@ -233,10 +234,10 @@ pub(crate) fn is_feed(text: &[u8]) -> bool {
 }
 
 impl Feeds {
-    /// Takes up a line of a feed. Returns false if it is not one.
+    /// Adds `text` if it is a feed line, and returns whether it is one.
     ///
     /// # Errors
-    /// If it is one that cannot be read.
+    /// If it is a malformed feed line.
     pub(crate) fn take(&mut self, text: &[u8], number: u64) -> Result<bool, serde_json::Error> {
         if !may_be_feed(text) {
             return Ok(false);
@@ -287,22 +288,22 @@ impl Feeds {
         Ok(true)
     }
 
-    /// The opening to which a line of this process belongs.
+    /// Returns the index of the open subscription of `process`, starting one if there is none.
     #[inline]
     fn current_opening(&mut self, process: &str, line: u64) -> usize {
         match self.latest.get(process) {
             Some(&place) if self.openings[place].closed.is_none() => place,
-            // Nobody knows what it shows.
+            // Without a `watch` line, the filter is unknown.
             _ => self.open(process, line, None),
         }
     }
 
-    /// The value with this JSON text.
+    /// Converts JSON text to a feed value, interning it if needed.
     fn intern(&mut self, json: &str) -> Content {
         content(json, |text| self.texts.intern(text) as u32)
     }
 
-    /// Replaces the values of events. `replacement` gives the JSON text of the new one, or none.
+    /// Rewrites all event values. `replacement` returns the new JSON text, or `None` for no value.
     pub(crate) fn replace_values(&mut self, replacement: impl Fn(&str) -> Option<String>) {
         let mut replaced: FxHashMap<Content, Content> = FxHashMap::default();
         let mut openings = std::mem::take(&mut self.openings);
@@ -317,7 +318,7 @@ impl Feeds {
         self.openings = openings;
     }
 
-    /// A value as JSON text; `None` for a delete and for an event without a value.
+    /// Returns `value` as JSON text, or `None` for a delete or an event without a value.
     pub(crate) fn json(&self, value: Content) -> Option<String> {
         if [Content::Null, Content::UNSTATED].contains(&value) {
             return None;
@@ -358,22 +359,22 @@ impl Feeds {
         self.openings[opening].items.push(Item { time_ns, revision, line: short(line), what });
     }
 
-    /// The number of a text, if an event has it.
+    /// Returns the interned ID of `text`, if some event has this value.
     pub(crate) fn text_number(&self, text: &str) -> Option<u32> {
         self.texts.find(text).map(|place| place as u32)
     }
 
-    /// The values of events that are neither integers nor null.
+    /// Returns the event values that are neither integers nor null.
     pub(crate) fn texts(&self) -> impl Iterator<Item = &str> {
         self.texts.iter()
     }
 
-    /// How many texts the events have.
+    /// Returns the number of distinct interned event values.
     pub(crate) fn text_count(&self) -> usize {
         self.texts.len()
     }
 
-    /// A value as a person reads it.
+    /// Formats an event value for display.
     pub fn shown(&self, value: Content) -> Cow<'_, str> {
         match value {
             Content::Null => "null".into(),
@@ -382,7 +383,7 @@ impl Feeds {
         }
     }
 
-    /// How many events came in all.
+    /// Returns the total number of delivered events, not counting bookmarks.
     pub fn event_count(&self) -> usize {
         let of = |opening: &Opening| {
             opening.items.iter().filter(|item| item.what != What::Bookmark).count()
@@ -391,7 +392,7 @@ impl Feeds {
     }
 }
 
-/// Nothing but a sentence names lines past four thousand million.
+/// Clamps a line number to `u32`. That is harmless, as item lines are only used in messages.
 fn short(line: u64) -> u32 {
     u32::try_from(line).unwrap_or(u32::MAX)
 }
@@ -434,7 +435,7 @@ mod tests {
         let revisions: Vec<_> = first.items.iter().map(|item| item.revision).collect();
         assert_eq!(revisions, [Some(12), Some(13), Some(20)]);
         assert_eq!(first.closed.as_ref().and_then(|end| end.compacted), Some(15));
-        // After its end nobody knows what a feed is to show.
+        // An event after the close starts a subscription with an unknown filter.
         assert_eq!((&second.filter, second.items.len()), (&None, 1));
     }
 }

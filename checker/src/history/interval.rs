@@ -4,11 +4,11 @@
 use super::History;
 use super::operation::{Operation, Outcome};
 
-/// The return of an operation that need not happen: its outcome is unknown.
+/// Return time of an indeterminate operation, which need not take effect.
 pub(crate) const NEVER: i64 = i64::MAX;
 
-/// The interval of an operation. A definite failure that tells something was executed between its
-/// two times, like an `ok`.
+/// Returns an operation's invocation and return times. A definite failure that the model interprets
+/// took effect within its interval, like an `ok`.
 pub(crate) fn interval(history: &History, operation: &Operation) -> (i64, i64) {
     let finite = |time_ns: u64| i64::try_from(time_ns).unwrap_or(NEVER - 1).min(NEVER - 1);
     let returned_ns = match operation.returned_ns() {

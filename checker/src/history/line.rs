@@ -1,7 +1,7 @@
-//! One line of a client's operation, borrowed from the file's bytes.
+//! One event line of a client operation, borrowed from the file's bytes.
 //!
-//! [`Event`](super::event::Event) is the same line with everything owned and kept; it costs ten
-//! allocations, this costs none.
+//! [`Event`](super::event::Event) is the owned form with all fields. It costs ten allocations,
+//! whereas this form costs none.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -16,7 +16,7 @@ use super::operation::MISMATCH;
 use super::values::ValueId;
 use super::vocabulary::Term;
 
-/// The fields that the judge needs of an operation's line. Other fields are skipped.
+/// The fields of an event line that the checker needs. Other fields are skipped.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Line<'a> {
     pub(crate) time: u64,
@@ -24,7 +24,7 @@ pub(crate) struct Line<'a> {
     pub(crate) kind: EventType,
     #[serde(borrow)]
     pub(crate) process: Actor<'a>,
-    /// Transactions are known without it.
+    /// May be missing, since transactions are recognised by their value.
     #[serde(borrow, default = "unnamed")]
     pub(crate) f: Text<'a>,
     #[serde(borrow, default)]
@@ -34,16 +34,16 @@ pub(crate) struct Line<'a> {
     pub(crate) value: Option<Json<'a>>,
     #[serde(borrow, default)]
     pub(crate) node: Option<Text<'a>>,
-    /// JSON. Null is no error.
+    /// The error as JSON text; `None` if it is missing or null.
     #[serde(borrow, default, deserialize_with = "error_text")]
     pub(crate) error: Option<&'a str>,
 }
 
-/// The fields of a line of Squall's format.
+/// The standard fields of an event in Squall's format.
 pub(crate) const EVENT_FIELDS: [&str; 9] =
     ["index", "time", "type", "process", "f", "key", "value", "node", "error"];
 
-/// The function of an operation that names none.
+/// Function name for an operation without an `f` field.
 pub(crate) const UNNAMED: &str = "nil";
 
 fn unnamed() -> Text<'static> {
@@ -51,7 +51,8 @@ fn unnamed() -> Text<'static> {
 }
 
 impl Line<'_> {
-    /// The line as a mark: an `info` of a process that has no open operation.
+    /// Converts the line to a non-client event, for an `info` whose process has no pending
+    /// operation.
     pub(crate) fn mark(&self, process: u64) -> Event {
         let value = |json: &str| serde_json::from_str(json).unwrap_or_default();
         let name = |text: &Text<'_>| text.as_str().to_owned();
@@ -74,16 +75,16 @@ impl Line<'_> {
     }
 }
 
-/// A value of a line.
+/// The value of an event line, as text or already converted to an ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Json<'a> {
-    /// As it stands in the file: valid JSON.
+    /// Valid JSON text, as in the file.
     Text(&'a str),
-    /// One that is its own number: an integer or null.
+    /// A value that already has an ID, such as an integer or null.
     Known(ValueId),
 }
 
-/// `"seen": null` is something seen (an absent value), a missing `seen` is not.
+/// Deserialises a field so that an explicit `null` is a value, unlike a missing field.
 fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Json<'de>>, D::Error> {
     <&RawValue>::deserialize(deserializer).map(|json| Some(Json::Text(json.get())))
 }
@@ -92,26 +93,26 @@ fn error_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'de 
     Ok(Option::<&RawValue>::deserialize(deserializer)?.map(RawValue::get))
 }
 
-/// A name that may stand as an integer, for the owned form of a line.
+/// Deserialises a name, given as a string or an integer, into an owned string.
 pub(super) fn name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     Text::deserialize(deserializer).map(|text| text.0.into_owned())
 }
 
-/// The same where it may be missing or null.
+/// Deserialises an optional name, given as a string, an integer or null.
 pub(super) fn optional_name<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<String>, D::Error> {
     Ok(Option::<Text<'_>>::deserialize(deserializer)?.map(|text| text.0.into_owned()))
 }
 
-/// Who acts: a process with a number, or somebody with a name.
+/// The `process` field of an event: a number or a name.
 #[derive(Debug)]
 pub(crate) enum Actor<'a> {
     Client(u64),
     Named(Cow<'a, str>),
 }
 
-/// A string, or a number taken as its digits: foreign histories number their keys.
+/// A name given as a string or as an integer, since other tools often number their keys.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Text<'a>(pub(crate) Cow<'a, str>);
 
@@ -169,8 +170,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Text<'a> {
     }
 }
 
-/// What of an `error` field decides something: `{"kind": "mismatch", "seen": 5}`. Other shapes are
-/// for people.
+/// The parts of an `error` field that affect checking, as in `{"kind": "mismatch", "seen": 5}`.
 #[derive(Debug, Default)]
 pub(crate) struct ErrorNote<'a> {
     pub(crate) kind: Option<Cow<'a, str>>,
@@ -178,7 +178,7 @@ pub(crate) struct ErrorNote<'a> {
 }
 
 impl<'a> ErrorNote<'a> {
-    /// Reads an error as it stands in the file. A bare string is its own kind.
+    /// Parses the JSON text of an `error` field. A bare string is taken as the kind.
     pub(crate) fn of(error: &'a str) -> ErrorNote<'a> {
         #[derive(Deserialize)]
         struct Fields<'a> {
@@ -192,7 +192,7 @@ impl<'a> ErrorNote<'a> {
         if error.starts_with('{')
             && let Ok(Fields { kind, code, seen }) = serde_json::from_str(error)
         {
-            // The SDKs of object stores call it the error's code.
+            // Object store SDKs put the kind in `code`.
             let code = code.and_then(|code| serde_json::from_str::<Text<'_>>(code.get()).ok());
             let kind = kind.or(code.filter(|code| Term::from_answer(code.as_str()).is_some()));
             return ErrorNote { kind: kind.map(|kind| kind.0), seen };

@@ -1,44 +1,44 @@
-//! Lines of the nodes' own logs that somebody asked to be told of.
+//! Events for the lines in node logs that match a pattern from the user.
 //!
-//! They stand in the history as lines of process `harness`, beside the findings of
-//! [`mark`](super::mark).
+//! They appear in the history under process `harness`, like the findings in [`mark`](super::mark).
 
 use serde::{Deserialize, Serialize};
 
-/// A line of a node's log: the `f` and `value` of a line of process `harness`.
+/// A matched line from a node's log, stored as the `f` and `value` of a `harness` event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, strum::VariantNames)]
 #[serde(tag = "f", content = "value", rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Logged {
-    /// A line that no node may ever log.
+    /// A line that no node is allowed to log.
     LoggedNever {
-        /// The node.
+        /// Name of the node that logged the line.
         node: String,
-        /// What was looked for.
+        /// The pattern that matched.
         expression: String,
-        /// The whole line.
+        /// Full text of the log line.
         line: String,
-        /// Whether a fault in force may end the node, so that it may rightly say why it gives up.
+        /// Whether an active fault may terminate the node, in which case a fatal message is
+        /// legitimate.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         may_end: bool,
     },
-    /// A node says that it leads.
+    /// A node logged that it is the leader.
     LoggedLeader {
-        /// The node.
+        /// Name of the node that claims leadership.
         node: String,
-        /// What it leads, where a store has several groups.
+        /// The consensus group that the node leads, if the store has several.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         group: Option<String>,
-        /// In which term.
+        /// The term in which the node leads.
         term: u64,
-        /// Whether two leaders of one term break a promise.
+        /// Whether two leaders in one term violate a guarantee.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         decides: bool,
     },
 }
 
 impl Logged {
-    /// Every `f` of such a line.
+    /// The `f` value of each variant.
     pub const NAMES: &'static [&'static str] = <Logged as strum::VariantNames>::VARIANTS;
 }

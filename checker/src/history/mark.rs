@@ -1,16 +1,16 @@
-//! The lines of a history that are not operations: what the nemesis did and what the harness found.
+//! The header and the non-client events ("marks") of a history: the nemesis's actions and the
+//! harness's findings.
 //!
-//! Every finding that decides a verdict is one of these, so that a file and its run folder are
-//! judged alike. They are type `info`, with process `nemesis` ([`FaultStage`]) or `harness`
-//! ([`Finding`]). A line of a named process that fits neither is kept and ignored: foreign
-//! histories have their own.
+//! Every finding that affects a verdict is recorded as a mark, so a history file and its run
+//! directory get the same verdict. Marks have type `info` and process `nemesis` ([`FaultStage`]) or
+//! `harness` ([`HarnessFinding`]). Other marks, such as those of other tools, are kept but ignored.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// The header: first line of our files; foreign files have none.
+/// The first line of a history that Squall recorded. Files from other tools need none.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Header {
     /// Format version, 1.
@@ -18,13 +18,13 @@ pub struct Header {
     /// Name of the run.
     #[serde(default)]
     pub run: String,
-    /// The seed that decided the plan.
+    /// The seed from which the plan was generated.
     #[serde(default)]
     pub seed: u64,
-    /// Which clock `time` was read from.
+    /// The clock that the `time` fields were read from.
     #[serde(default)]
     pub clock: Clock,
-    /// Fault kinds that were asked for; each must bite at least once.
+    /// The requested fault kinds. Each must take effect at least once.
     #[serde(default)]
     pub requested: Vec<String>,
     /// The system under test in one phrase, for the report: `quorum N=3 R=2 W=2, 5 nodes`.
@@ -33,79 +33,79 @@ pub struct Header {
     /// Names of the nodes.
     #[serde(default)]
     pub nodes: Vec<String>,
-    /// Names of nodes that were no members at first, and that faults let join and leave.
+    /// Names of the nodes that start outside the cluster, and that membership faults add and
+    /// remove.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub spares: Vec<String>,
-    /// What clients did: `register`.
+    /// Name of the workload, such as `register`.
     #[serde(default)]
     pub workload: String,
     /// Number of clients.
     #[serde(default)]
     pub clients: u32,
-    /// Whether the nodes wrote traces, which stand beside the history in the run folder.
+    /// Whether the nodes wrote traces, which are stored next to the history in the run directory.
     #[serde(default)]
     pub traces: bool,
-    /// Every other field, kept as it came.
+    /// All other header fields, unchanged.
     #[serde(flatten)]
     pub extra: serde_json::Map<String, Value>,
 }
 
 impl Header {
-    /// Whether it belongs to a run of ours. One that names neither nodes nor faults only says which
-    /// clock a foreign history was read from.
+    /// Returns whether the header describes a Squall run. A header that names neither nodes nor
+    /// faults only declares the clock of an external history.
     pub fn is_of_run(&self) -> bool {
         !self.nodes.is_empty() || !self.requested.is_empty()
     }
 
-    /// Whether Squall wrote it.
+    /// Returns whether Squall recorded this history.
     pub(crate) fn is_recorded(&self) -> bool {
         self.is_of_run() || !self.run.is_empty()
     }
 }
 
-/// The field of a header that lists kinds of faults which the system, with its settings, does not
-/// claim to survive.
+/// Header field that lists the fault kinds that the system, as configured, does not claim to
+/// tolerate.
 pub const OUTSIDE_THE_FAULT_MODEL: &str = "outside_the_fault_model";
 
-/// The field of a header that has the kinds of faults which were asked for and which the machine
-/// refused, each with the reason.
+/// Header field that lists the requested fault kinds that the machine could not inject, with
+/// reasons.
 pub const LEFT_OUT: &str = "left_out";
 
-/// Field of the header that names the isolation level which the system promises: `si`.
+/// Header field that names the isolation level that the system guarantees, such as `si`.
 pub const PROMISES: &str = "promises";
 
-/// Field of the header that names the model of the objects, where the workload alone does not say it:
-/// queues promise different things.
+/// Header field that names the model if the workload does not determine it, as with queues.
 pub const MODEL: &str = "model";
 
-/// Field of the header that says after how many milliseconds a lock runs out. Missing: never.
+/// Header field with a lock's lease in milliseconds. Without it, locks never expire.
 pub const LEASE_MS: &str = "lease_ms";
 
-/// Field of the header that is true where only a leader has to answer clients: a node that refuses a
-/// final read has then answered it.
+/// Header field that is true if only the leader must serve clients. A node's refusal then counts as
+/// a response to a final read.
 pub const REPLICAS_REFUSE: &str = "replicas_refuse";
 
-/// Kind of the error of an operation that a node refused, and never does.
+/// Error kind of an operation that a node refused and will never perform.
 pub const REFUSED: &str = "refused";
 
-/// With what a counter of a node begins that says how many files it wrote in a folder which faults of
-/// disks do not reach; the folder follows.
+/// Prefix of a node counter for files written in a directory that disk faults do not reach. The
+/// directory's path follows the prefix.
 pub const OUT_OF_REACH: &str = "out_of_reach ";
 
-/// Field of the header that says how long a packet takes at most from node to node while nothing is
-/// wrong, in µs. Missing: no time worth speaking of.
+/// Header field with the maximum fault-free packet latency between nodes, in µs. Without it, the
+/// latency is negligible.
 pub const LATENCY_US: &str = "latency_us";
 
-/// The `f` of a line of the harness which says that a node waited until a wall-clock time in a way that
-/// clock faults do not reach: `{"node": "n1", "call": "timerfd_settime"}`.
+/// The `f` of a `harness` event reporting that a node waited for a wall-clock deadline that clock
+/// faults cannot affect: `{"node": "n1", "call": "timerfd_settime"}`.
 pub const UNMOVED_DEADLINE: &str = "unmoved-deadline";
 
-/// The clock of a history.
+/// Describes the clock that a history's timestamps were read from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Clock {
-    /// `monotonic`.
+    /// The type of clock, such as `monotonic`.
     pub kind: String,
-    /// What the clock showed at time 0, in nanoseconds.
+    /// The clock's reading at history time 0, in nanoseconds.
     pub origin_ns: u64,
     /// Largest possible difference between two readings taken at the same instant, in nanoseconds.
     /// 0 on one machine.
@@ -118,47 +118,48 @@ impl Default for Clock {
     }
 }
 
-/// One stage in the life of one injection: the `value` of a line of process `nemesis`, whose `f` is
-/// the fault's kind.
+/// One lifecycle stage of a fault injection. It is the `value` of a `nemesis` event whose `f` is
+/// the fault kind.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct FaultStage {
     /// Number of the injection within the run's schedule.
     pub id: u64,
-    /// Where in its life.
+    /// The stage that the injection has reached.
     pub stage: Stage,
-    /// What was asked: the fault as the plan has it.
+    /// The fault as requested by the plan.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub asked: Option<Value>,
-    /// What it came to: nodes for roles, pairs for shapes, the back end.
+    /// The resolved fault: concrete nodes for roles, node pairs for partition shapes, and the back
+    /// end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resolved: Option<Value>,
-    /// What the probe saw; `{"ok": true, …}` or `{"ok": false, …}`.
+    /// The probe's result: `{"ok": true, …}` or `{"ok": false, …}`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<Value>,
-    /// Why it was skipped or failed.
+    /// Why the injection was skipped or failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
-/// Stages of an injection. It is in force, at most, from `Asked` to `Healed`.
+/// The stages of a fault injection. The fault is active at most from `Asked` to `Healed`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Stage {
-    /// The nemesis begins to inject.
+    /// The nemesis starts to inject the fault.
     Asked,
-    /// The mechanism says it is in force.
+    /// The injection mechanism reports that the fault is active.
     Applied,
-    /// The probe looked whether it bites.
+    /// The probe checked whether the fault has an effect.
     Probed,
-    /// The nemesis begins to heal.
+    /// The nemesis starts to heal the fault.
     HealAsked,
-    /// The probe looked whether it is gone.
+    /// The probe checked whether the fault is gone.
     Healed,
-    /// Not injected (target already down, role absent); `reason` says why.
+    /// The fault was not injected, for example because its target was already down; see `reason`.
     Skipped,
 }
 
-/// A finding of the harness: the `f` and `value` of a line of process `harness`.
+/// An observation by the harness, stored as the `f` and `value` of a `harness` event.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, strum::VariantNames)]
 #[serde(tag = "f", content = "value", rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
@@ -168,132 +169,132 @@ pub enum Finding {
         /// The phase's name.
         name: String,
     },
-    /// A node was asked until it was ready, or until the bound ended.
+    /// A node was polled until it was ready or the timeout expired.
     Ready {
-        /// The node.
+        /// Name of the polled node.
         node: String,
-        /// `start`, `restart` or `recovery`.
+        /// The occasion of the check: `start`, `restart` or `recovery`.
         at: String,
-        /// Whether it became ready.
+        /// Whether the node became ready.
         ok: bool,
-        /// How long it took, or the bound, in milliseconds.
+        /// Time until the node was ready, or the timeout, in milliseconds.
         after_ms: u64,
-        /// The last answer or error when it did not.
+        /// The last response or error, if the node did not become ready.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         reason: Option<String>,
-        /// The end of the node's log when it did not.
+        /// The last lines of the node's log, if it did not become ready.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         log_tail: Vec<String>,
     },
-    /// A node process ended.
+    /// A node's process exited.
     Exit {
-        /// The node.
+        /// Name of the node that exited.
         node: String,
-        /// Whether a fault in force explains it.
+        /// Whether an active fault explains the exit.
         expected: bool,
-        /// `exit status 3`, `signal 6 (SIGABRT)`.
+        /// The exit status as text, such as `exit status 3` or `signal 6 (SIGABRT)`.
         status: String,
-        /// The end of its log.
+        /// The last lines of the node's log.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         log_tail: Vec<String>,
     },
-    /// The harness itself was not scheduled: the worst lateness of its 10 ms ticker since the last
-    /// such line.
+    /// The harness was starved of CPU, as measured by the delay of its 10 ms ticker.
     Stall {
-        /// Milliseconds late, at worst.
+        /// Longest delay of the ticker since the previous stall event, in milliseconds.
         worst_ms: u64,
     },
-    /// Counters of one node at the end: `retransmits`, `drops`, `queue_depth_max`,
-    /// `slowest_fsync_us`, … ; of the clients under node `clients`.
+    /// The final counters of one node or of the clients, such as `retransmits`, `drops`,
+    /// `queue_depth_max` and `slowest_fsync_us`.
     Counters {
-        /// The node, or `clients`.
+        /// Name of the node, or `clients`.
         node: String,
-        /// Name to number.
+        /// Counter values by name.
         counters: BTreeMap<String, u64>,
     },
-    /// The online check saw a violation while the run went on. The judge decides by the whole
-    /// history, whatever this says.
+    /// The online checker found a violation during the run. The verdict still comes from checking
+    /// the whole history.
     Violation {
-        /// The key; absent for operations without one.
+        /// The affected key; `None` for operations without a key.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         key: Option<String>,
-        /// The operations that prove it: the `index` of each one's invocation. None if a rule on
-        /// the nodes' traces is broken.
+        /// The `index` of each witness operation's invocation. Empty if a trace rule was violated.
         operations: Vec<u64>,
-        /// The stamp of the completion, or of the node's event, that made it certain, in
-        /// nanoseconds. The line's own time is when it was reported.
+        /// Time of the completion or trace event that made the violation certain, in nanoseconds.
+        /// The mark's own time is when the violation was reported.
         completed_ns: u64,
-        /// The rule on the nodes' traces that is broken, as the judge calls it: `trace T4`. Absent
-        /// if it is what clients saw.
+        /// The checker's name for the violated trace rule, such as `trace T4`. `None` if clients
+        /// observed the violation.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         rule: Option<String>,
     },
-    /// The online check judges less than everything from here on. The judge of the whole history is
-    /// not concerned.
+    /// The online checker stops checking some or all keys. The final check of the history is
+    /// unaffected.
     NotCheckedOnline {
-        /// The key; absent if it is all of them.
+        /// The key that is no longer checked; `None` for all keys.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         key: Option<String>,
-        /// Why.
+        /// Why online checking stopped.
         reason: String,
     },
-    /// A node's processes were stopped for good, so that a person finds them as they were.
+    /// A node's processes were stopped permanently, to preserve their state for inspection.
     Frozen {
-        /// The node.
+        /// Name of the frozen node.
         node: String,
-        /// Whether all of them were seen to be stopped.
+        /// Whether all of the node's processes were confirmed to be stopped.
         ok: bool,
-        /// Its pid 1, by the number that the inside of the sandbox sees.
+        /// PID of the node's init process, as seen from inside the sandbox.
         init_pid: u32,
-        /// From the signal to the proof, in microseconds.
+        /// Time from the signal to the confirmation, in microseconds.
         duration_us: u64,
     },
-    /// How a node reads its wall clock, watched before the load: whether clock faults reach it.
+    /// How a node reads the wall clock, observed before the workload to see if clock faults can
+    /// affect it.
     ClockWatch {
-        /// The node.
+        /// Name of the observed node.
         node: String,
-        /// By how much its CLOCK_MONOTONIC is ahead of the one that stamps this history, in
-        /// seconds, by a time namespace.
+        /// Seconds by which a time namespace puts the node's `CLOCK_MONOTONIC` ahead of the
+        /// history's clock.
         monotonic_offset_s: u64,
-        /// Readings of the time of day by system call, past the vDSO: those are not moved.
+        /// Number of wall-clock reads that bypassed the vDSO with a system call. Clock faults miss
+        /// these.
         n_past: u64,
-        /// System calls that were seen in all.
+        /// Total number of system calls observed.
         n_calls: u64,
-        /// Processes of the node whose clocks cannot be moved at all.
+        /// Number of the node's processes whose clocks cannot be shifted at all.
         #[serde(default)]
         n_unreached: u64,
-        /// The last program that was seen so.
+        /// The last program observed to escape clock faults.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         program: Option<String>,
-        /// Why nothing could be watched.
+        /// Why the node could not be observed, if it could not.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         reason: Option<String>,
     },
-    /// The recording ended on purpose; a file without it was cut.
+    /// The recording ended deliberately. A file without this event is truncated.
     End {
-        /// How it ended.
+        /// Why the recording ended.
         reason: EndReason,
-        /// What a person should know about it.
+        /// Further explanation for the user.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         detail: Option<String>,
     },
 }
 
 impl Finding {
-    /// Every `f` of a finding, in the order of the variants.
+    /// The `f` value of each variant, in declaration order.
     pub const NAMES: &'static [&'static str] = <Finding as strum::VariantNames>::VARIANTS;
 }
 
-/// How a recording ended.
+/// The reason why a recording ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum EndReason {
     /// All phases ran.
     Complete,
-    /// ctrl-C or SIGTERM.
+    /// The run was interrupted by Ctrl-C or SIGTERM.
     Interrupted,
-    /// The online check saw a violation, and the run was to stop at the first.
+    /// The online checker found a violation, and the run was configured to stop at the first.
     Violation,
-    /// The harness could not go on.
+    /// The harness failed and could not continue.
     HarnessError,
 }

@@ -5,19 +5,19 @@ use serde_json::value::RawValue;
 
 use super::value_text::name_of;
 
-/// What a part of a transaction does.
+/// The function of a micro-operation in a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Part {
     Read,
     Write,
     Append,
     Delete,
-    /// Adds a number.
+    /// Increments the key by a number.
     Add,
 }
 
 impl Part {
-    /// The part with this function, as JSON text.
+    /// Parses a function name given as JSON text, such as `"r"` or `":append"`.
     pub(crate) fn of(f: &str) -> Option<Part> {
         const NAMES: [(Part, &[&str]); 5] = [
             (Part::Read, &["r", "read", "get"]),
@@ -32,7 +32,7 @@ impl Part {
     }
 }
 
-/// Whether a transaction that saw this has read something. An increment tells what it left.
+/// Returns whether a transaction's result contains a read, or an increment that returned a value.
 pub(crate) fn has_read(seen: &str) -> bool {
     let is_read = |[f, _, value]: &[&str; 3]| match Part::of(f) {
         Some(Part::Read) => true,
@@ -42,22 +42,22 @@ pub(crate) fn has_read(seen: &str) -> bool {
     parts(seen).unwrap_or_default().iter().any(is_read)
 }
 
-/// The keys that a transaction reads, or those that it changes.
+/// Returns the keys that a transaction reads if `reads` is set, otherwise the keys that it changes.
 pub(crate) fn keys_of(json: &str, read: bool) -> Vec<String> {
     let parts = parts(json).unwrap_or_default().into_iter();
     let wanted = parts.filter(|[f, ..]| (Part::of(f) == Some(Part::Read)) == read);
     wanted.map(|[_, key, _]| key.trim_matches('"').to_owned()).collect()
 }
 
-/// The parts of a transaction, `[f key value]` each, as JSON text; `None` for a value of another
-/// shape.
+/// Parses a transaction into `[f key value]` triples of JSON text. Returns `None` for a value of
+/// another shape, or if a function is unknown.
 pub(crate) fn parts(json: &str) -> Option<Vec<[&str; 3]>> {
     let parts = steps(json).filter(|_| json.starts_with("[["))?;
     (!parts.is_empty() && parts.iter().all(|[f, ..]| Part::of(f).is_some())).then_some(parts)
 }
 
-/// The same, whatever the parts do. A key or a value that is missing is null, and what follows the
-/// value is left out.
+/// Parses a transaction into `[f key value]` triples, accepting unknown functions. A missing key or
+/// value becomes null, and items after the value are dropped.
 pub(crate) fn steps(json: &str) -> Option<Vec<[&str; 3]>> {
     let items: Vec<Vec<&RawValue>> = serde_json::from_str(json).ok()?;
     items.into_iter().map(step).collect()
@@ -71,8 +71,8 @@ fn step(items: Vec<&RawValue>) -> Option<[&str; 3]> {
     name_of(step[0]).is_some().then_some(step)
 }
 
-/// Whether an answer is that to this write or append, and has another value in it. A request without
-/// a value leaves it to the answer.
+/// Returns whether a write or append completed with a different value than it was invoked with. An
+/// invocation with null takes its value from the completion, so it never differs.
 pub(crate) fn is_answered_otherwise(asked: [&str; 3], answered: [&str; 3]) -> bool {
     asked[2] != answered[2]
         && asked[..2] == answered[..2]

@@ -65,71 +65,72 @@ pub mod write;
 #[doc(hidden)]
 pub use crate::formats;
 
-/// A whole history. Names and values of the operations are numbers; the methods give them back.
+/// A complete history. Operations hold interned IDs, which the methods resolve to names and values.
 #[derive(Debug, Clone, Default)]
 pub struct History {
-    /// The header, if the file is ours.
+    /// The header line, if the file has one.
     pub header: Option<Header>,
-    /// The clients' operations, in the order of their invocations' lines.
+    /// The client operations, in the line order of their invocations.
     pub operations: Vec<Operation>,
-    /// Every other line, in the order of the file.
+    /// The non-client events, such as nemesis actions, in file order.
     pub marks: Vec<Mark>,
-    /// What change feeds showed.
+    /// The recorded change feeds.
     pub feeds: Feeds,
-    /// The keys.
+    /// Interned names of the keys that operations use.
     pub keys: Names,
     /// Names of functions other than read, write and cas.
     pub functions: Names,
-    /// The nodes that were asked.
+    /// Interned names of the nodes that operations were sent to.
     pub nodes: Names,
-    /// Kinds of errors, as completions give them.
+    /// Interned error kinds of completions, such as `timeout`.
     pub error_kinds: Names,
-    /// Values other than small integers.
+    /// Interned values, other than small integers.
     pub values: ValueTable,
-    /// How many lines the file has, the cut one included.
+    /// Number of lines in the file, including a truncated last line.
     pub lines: u64,
-    /// The last line, if the recording was cut within it. It is not part of the history.
+    /// The last line, if it is truncated. Its content is not part of the history.
     pub cut_line: Option<CutLine>,
-    /// The names of processes that the file calls by name, by their numbers here.
+    /// Original names of the processes that the file identifies by name, by assigned number.
     pub process_names: BTreeMap<u64, Arc<str>>,
-    /// How the times of the operations relate to the file's.
+    /// Mapping between the operations' times and the timestamps in the file.
     pub moments: Moments,
-    /// Operations of which nobody can say what they did.
+    /// Operations whose effect cannot be determined from the file.
     pub doubts: Vec<Doubt>,
-    /// The JSON text of what registers hold before any write, if it is not null: null stands for it
-    /// in the values.
+    /// Initial register value as JSON text, if it is not null. In the operations' values, null then
+    /// represents this initial value.
     pub initial: Option<Arc<str>>,
 }
 
-/// An operation that may mean two things. What it touches is never said to be valid.
+/// An operation with two possible meanings. Whatever it touches is never reported as valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Doubt {
-    /// Its place in [`History::operations`].
+    /// Index of the operation in [`History::operations`].
     pub place: usize,
-    /// Why, lower case, without a full stop; it names the line.
+    /// Explanation that names the line, in lower case and without a full stop.
     pub reason: String,
 }
 
-/// A last line that ends before its JSON does.
+/// A last line whose JSON is incomplete, because the recording was cut off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CutLine {
-    /// Its number, counted from 1.
+    /// Line number, counted from 1.
     pub line: u64,
-    /// How much of it there is.
+    /// Number of bytes of the line that are present.
     pub bytes: usize,
 }
 
-/// A line that is no operation: what the nemesis did, what the harness found, or something foreign.
+/// A history line that is not a client operation: a nemesis action, a harness finding, or an event
+/// of an external tool.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Mark {
-    /// Its line in the file, counted from 1.
+    /// Line number in the file, counted from 1.
     pub line: u64,
-    /// The whole line.
+    /// The parsed line, with all its fields.
     pub event: Event,
 }
 
 impl Mark {
-    /// The stage of a fault, if the nemesis says so in our words.
+    /// Returns the fault stage, if this is a nemesis event in Squall's format.
     pub fn fault_stage(&self) -> Option<FaultStage> {
         if !self.is_by("nemesis") {
             return None;
@@ -137,7 +138,7 @@ impl Mark {
         serde_json::from_value(self.event.value.clone()).ok()
     }
 
-    /// The finding, if the harness says so in our words.
+    /// Returns the finding, if this is a harness event in Squall's format.
     pub fn finding(&self) -> Option<Finding> {
         if !self.is_by("harness") {
             return None;
@@ -145,7 +146,7 @@ impl Mark {
         serde_json::from_value(json!({ "f": self.event.f, "value": self.event.value })).ok()
     }
 
-    /// The line of a node's log that the harness was to tell of, if this is one.
+    /// Returns the node log line that this harness event reports, if it reports one.
     pub fn logged(&self) -> Option<Logged> {
         if !self.is_by("harness") || !Logged::NAMES.contains(&self.event.f.as_str()) {
             return None;
@@ -153,10 +154,10 @@ impl Mark {
         serde_json::from_value(json!({ "f": self.event.f, "value": self.event.value })).ok()
     }
 
-    /// Whether a line of ours says something known in a way that cannot be read: what it was to say
-    /// is lost. `kinds` are the faults that were asked for. Names that are not known are somebody
-    /// else's, or a later version's, and nothing is lost with them, unless one byte makes them a
-    /// name of ours.
+    /// Returns whether this is a nemesis or harness event of a known type that cannot be parsed, so
+    /// that information is lost. `kinds` lists the requested faults. Unknown names belong to
+    /// another tool or a later version and lose nothing, unless they are one byte away from a known
+    /// name.
     pub fn is_unreadable(&self, kinds: &[String]) -> bool {
         let is_damaged = |known: &&str| differ_in_one_byte(&self.event.f, known);
         if self.is_by("harness") {
@@ -184,8 +185,8 @@ impl Mark {
         }
     }
 
-    /// Whether somebody with a name, who is neither our nemesis nor our harness, begins or ends an
-    /// operation.
+    /// Returns whether this is an invocation or completion by a named process other than Squall's
+    /// nemesis or harness.
     pub fn is_operation_of_stranger(&self) -> bool {
         self.event.kind != EventType::Info && !self.is_by("nemesis") && !self.is_by("harness")
     }
@@ -195,7 +196,7 @@ impl Mark {
     }
 }
 
-/// Whether one of these is the other with a byte changed, added or lost.
+/// Returns whether the two strings differ by exactly one changed, inserted or deleted byte.
 fn differ_in_one_byte(one: &str, other: &str) -> bool {
     let (one, other) = (one.as_bytes(), other.as_bytes());
     let same = |pairs: &mut dyn Iterator<Item = (&u8, &u8)>| {
@@ -207,26 +208,26 @@ fn differ_in_one_byte(one: &str, other: &str) -> bool {
 }
 
 impl History {
-    /// The lines of the harness with this `f`, in the order of the file.
+    /// Returns the harness events whose function is `f`, in file order.
     pub(crate) fn harness_lines<'a>(&'a self, f: &'a str) -> impl Iterator<Item = &'a Event> {
         let lines =
             self.marks.iter().filter(move |mark| mark.event.f == f && mark.is_by("harness"));
         lines.map(|mark| &mark.event)
     }
 
-    /// Whether Squall recorded it. Any other history is normalised when it is read, with or without
-    /// a header.
+    /// Returns whether Squall recorded this history. Any other history is normalised on reading,
+    /// even if it has a header.
     pub(crate) fn is_recorded(&self) -> bool {
         self.header.as_ref().is_some_and(Header::is_recorded)
     }
 
-    /// The key an operation acts on.
+    /// Returns the key that `operation` acts on, if it has one.
     #[inline]
     pub fn key(&self, operation: &Operation) -> Option<&str> {
         operation.key.and_then(|key| self.keys.get(key.index()))
     }
 
-    /// The name of what an operation does.
+    /// Returns the name of the operation's function, such as `read`.
     #[inline]
     pub fn function(&self, operation: &Operation) -> &str {
         match operation.f {
@@ -237,23 +238,22 @@ impl History {
         }
     }
 
-    /// The node that was asked.
+    /// Returns the node that `operation` was sent to, if known.
     pub fn node(&self, operation: &Operation) -> Option<&str> {
         operation.node.and_then(|node| self.nodes.get(node.index()))
     }
 
-    /// Why an operation failed or is unknown: `timeout`.
+    /// Returns why `operation` failed or is indeterminate, such as `timeout`.
     pub fn error_kind(&self, operation: &Operation) -> Option<&str> {
         operation.error_kind.and_then(|kind| self.error_kinds.get(kind.index()))
     }
 
-    /// A value as JSON text.
+    /// Returns the JSON text of an interned value.
     pub fn value(&self, value: ValueId) -> Cow<'_, str> {
         self.values.text(value)
     }
 
-    /// A value as a person knows it: what registers hold before any write by its own name, and a
-    /// real null as null.
+    /// Formats a value for display, undoing the internal encoding of the initial value and of null.
     pub fn shown_value(&self, value: ValueId) -> Cow<'_, str> {
         match self.value(value) {
             Cow::Borrowed(text) => self.shown_text(text),
@@ -261,7 +261,7 @@ impl History {
         }
     }
 
-    /// The same for the text of a value.
+    /// Formats the JSON text of a value for display, undoing the internal encodings.
     pub fn shown_text<'a>(&self, text: &'a str) -> Cow<'a, str> {
         let text = with_plain_fractions(text);
         match &self.initial {
@@ -270,14 +270,14 @@ impl History {
         }
     }
 
-    /// The largest possible difference, in nanoseconds, between two readings of the history's clock
-    /// at one instant; 0 on one machine.
+    /// Returns the largest possible difference between two simultaneous readings of the history's
+    /// clock. It is 0 on a single machine.
     pub fn clock_error_ns(&self) -> u64 {
         self.header.as_ref().map_or(0, |header| header.clock.error_ns)
     }
 }
 
-/// A whole fraction, which is a value of its own beside its integer, as the file has it: `1.0`.
+/// Restores floats such as `1.0`, which are stored as `{"float":"1.0"}` to differ from integers.
 fn with_plain_fractions(text: &str) -> Cow<'_, str> {
     const BEGIN: &str = "{\"float\":\"";
     if !text.contains(BEGIN) {
@@ -300,13 +300,13 @@ fn with_plain_fractions(text: &str) -> Cow<'_, str> {
     Cow::Owned(plain)
 }
 
-/// Null stands for the initial value, and `REAL_NULL` for null.
+/// Replaces each null with the initial value, and each `REAL_NULL` with null.
 fn with_initial(text: &str, initial: &str) -> String {
     let pieces = text.split(value_text::REAL_NULL).map(|it| replace_nulls(it, initial));
     pieces.collect::<Vec<_>>().join("null")
 }
 
-/// JSON text with something else in place of each null. Strings stay as they are.
+/// Replaces each null in `json` with `replacement`, except inside strings.
 pub(crate) fn replace_nulls<'a>(json: &'a str, replacement: &str) -> Cow<'a, str> {
     if !json.contains("null") {
         return Cow::Borrowed(json);

@@ -1,46 +1,44 @@
-//! When something happened and who did it, in the words of the file.
+//! Maps a history's internal times and process numbers back to those in its file.
 //!
-//! Operations are compared by their times, and their processes are numbers. A file may have no
-//! times, or an order of its own, and may call its clients by name. What a person reads is always
-//! what the file says.
+//! Checkers compare operations by time and identify processes by number. But a file may have no
+//! times, be ordered by line, or name its clients. Reports always show what the file says.
 
 use std::borrow::Cow;
 
 use super::History;
 use crate::seconds::with_digits;
 
-/// The step between the events of a file without times.
+/// Synthetic time between consecutive events in a file without timestamps.
 pub(crate) const STEP_NS: u64 = 1_000;
 
-/// How the times of a history's operations relate to the times in its file.
+/// How the internal times of a history's operations relate to the times in its file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Moments {
-    /// They are the same.
+    /// The internal times are the file's times.
     #[default]
     Recorded,
-    /// The file has none: its events are one microsecond apart, in their order.
+    /// The file has no times, so its events are placed one microsecond apart, in order.
     Counted,
-    /// Some events were moved a little, so that no two have one time. Each has its time here and
-    /// its time in the file, by the time here.
+    /// Some events were shifted slightly to break ties. Holds their `(internal, file)` times,
+    /// sorted by internal time.
     Moved(Vec<(u64, u64)>),
-    /// The order of the lines contradicts the file's times, and the lines were taken for right.
-    /// Every event is listed, by its time here.
+    /// The line order overrides the file's times. Lists every event, sorted by internal time.
     ByLines(Vec<Placed>),
 }
 
-/// An event whose line says when it happened.
+/// An event whose internal time was derived from its line number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Placed {
-    /// Its time here.
+    /// Internal time, in nanoseconds.
     pub here_ns: u64,
-    /// Its time in the file.
+    /// Time recorded in the file, in nanoseconds.
     pub file_ns: u64,
-    /// Its line.
+    /// Line number of the event.
     pub line: u64,
 }
 
 impl Moments {
-    /// The file's time of an event that has this time here.
+    /// Converts an event's internal time to its time in the file.
     pub(crate) fn recorded_ns(&self, time_ns: u64) -> u64 {
         match self {
             Moments::Recorded | Moments::Counted => time_ns,
@@ -54,14 +52,14 @@ impl Moments {
         }
     }
 
-    /// Whether the lines tell apart what has one time in the file, and contradict no other times. So
-    /// whatever came first by the times came first by the lines.
+    /// Returns whether the line order only breaks ties between equal times, and never contradicts
+    /// the file's times.
     pub fn only_break_ties(&self) -> bool {
         matches!(self, Moments::ByLines(events) if events.is_sorted_by_key(|event| event.file_ns))
     }
 
-    /// Those of a history whose lines say when an event happened. `file_ns` gives the file's time
-    /// for a time here.
+    /// Builds the mapping for a history ordered by line. `file_ns` converts internal times to file
+    /// times.
     pub(crate) fn by_lines(history: &History, file_ns: impl Fn(u64) -> u64) -> Moments {
         let placed = |here_ns, line| Placed { here_ns, file_ns: file_ns(here_ns), line };
         let events = history.operations.iter().flat_map(|operation| {
@@ -80,8 +78,8 @@ fn placed(events: &[Placed], time_ns: u64) -> Option<&Placed> {
 }
 
 impl History {
-    /// A moment as a sentence gives it: `1.203 s`; `event 17` where the file has no times; the line
-    /// too where the lines contradict the times.
+    /// Formats a time for a report, such as `1.203 s`, or `event 17` if the file has no times.
+    /// Includes the line if the history is ordered by line.
     pub fn moment(&self, time_ns: u64, digits: usize) -> String {
         if let Moments::ByLines(events) = &self.moments
             && let Some(event) = placed(events, time_ns)
@@ -94,7 +92,7 @@ impl History {
         }
     }
 
-    /// What the file calls a process: its number or its name.
+    /// Returns the name or number by which the file refers to a process.
     pub fn process_name(&self, process: u64) -> Cow<'_, str> {
         match self.process_names.get(&process) {
             Some(name) => Cow::Borrowed(name),

@@ -1,20 +1,20 @@
-//! Names as numbers: keys, nodes, functions and kinds of errors, each stored once.
+//! Interns the names of keys, nodes, functions and error kinds, so that each is stored once.
 
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 
-/// Names numbered in the order in which they first appear. Equal histories give equal numbers, so
-/// the order may reach output.
+/// A string interner that numbers names in order of first appearance. The numbering is
+/// deterministic, so it may affect output.
 #[derive(Debug, Clone, Default)]
 pub struct Names {
     names: Vec<Arc<str>>,
-    /// Never iterated: its order is nobody's.
+    /// Never iterated, so the hash order cannot affect results.
     places: FxHashMap<Arc<str>, usize>,
 }
 
 impl Names {
-    /// The place of `name`, which is added at the end if it is new.
+    /// Returns the index of `name`, appending the name if it is new.
     pub(crate) fn intern(&mut self, name: &str) -> usize {
         if let Some(&place) = self.places.get(name) {
             return place;
@@ -32,27 +32,27 @@ impl Names {
         self.names[index].clone()
     }
 
-    /// The place of `name`, if it occurs.
+    /// Returns the index of `name`, if it is in the table.
     pub fn find(&self, name: &str) -> Option<usize> {
         self.places.get(name).copied()
     }
 
-    /// The name at `place`.
+    /// Returns the name at `index`; `None` if the index is out of range.
     pub fn get(&self, place: usize) -> Option<&str> {
         self.names.get(place).map(AsRef::as_ref)
     }
 
-    /// How many names there are.
+    /// Returns the number of distinct names.
     pub fn len(&self) -> usize {
         self.names.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether the table has no names.
     pub fn is_empty(&self) -> bool {
         self.names.is_empty()
     }
 
-    /// All names, in order of first appearance.
+    /// Iterates over the names in order of first appearance.
     pub fn iter(&self) -> impl Iterator<Item = &str> {
         self.names.iter().map(AsRef::as_ref)
     }

@@ -1,153 +1,153 @@
-//! One operation of a client: its invocation and its completion as one value of 64 bytes, a cache
-//! line.
+//! A client operation: its invocation and completion packed into 64 bytes, one cache line.
 //!
-//! Names and values stand here as numbers and are looked up in the [`History`](super::History) they
-//! came from. A history of ten million operations is 640 MB this way; with owned strings it would
-//! be several gigabytes and ten million allocations.
+//! Names and values are stored as IDs into the tables of the owning [`History`](super::History).
+//! Ten million operations then take 640 MB; owned strings would take several gigabytes and ten
+//! million allocations.
 
 use std::num::{NonZeroU16, NonZeroU32};
 
 use super::values::ValueId;
 
-/// A key, numbered in the order in which keys first appear.
+/// The ID of a key. Keys are numbered in order of first appearance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyId(NonZeroU32);
 
 impl KeyId {
-    /// The id of the key at this place of [`History::keys`](super::History::keys); `None` past four
-    /// thousand million keys.
+    /// Returns the ID for this index into [`History::keys`](super::History::keys); `None` if it
+    /// does not fit 32 bits.
     pub fn new(index: usize) -> Option<KeyId> {
         u32::try_from(index).ok()?.checked_add(1).and_then(NonZeroU32::new).map(KeyId)
     }
 
-    /// A number that is never 0.
+    /// Returns the raw ID, which is never 0.
     pub(super) fn number(self) -> u32 {
         self.0.get()
     }
 
-    /// The key of such a number; `None` for 0.
+    /// Converts a raw ID back to a key ID; `None` for 0.
     pub(super) fn of_number(number: u32) -> Option<KeyId> {
         NonZeroU32::new(number).map(KeyId)
     }
 
-    /// The place in [`History::keys`](super::History::keys).
+    /// Returns the key's index in [`History::keys`](super::History::keys).
     pub fn index(self) -> usize {
         self.0.get() as usize - 1
     }
 }
 
-/// A node, a function or a kind of error, numbered in the order of first appearance. There are few
-/// of them, so two bytes do.
+/// The two-byte ID of a node, function or error kind, numbered in order of first appearance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SmallId(NonZeroU16);
 
 impl SmallId {
-    /// The id of the name at this place of its table; `None` past 65,535 names.
+    /// Returns the ID for this index into a name table; `None` beyond 65,535 names.
     pub fn new(index: usize) -> Option<SmallId> {
         u16::try_from(index).ok()?.checked_add(1).and_then(NonZeroU16::new).map(SmallId)
     }
 
-    /// The place in its table.
+    /// Returns the index of the name in its table.
     pub fn index(self) -> usize {
         usize::from(self.0.get()) - 1
     }
 }
 
-/// What the operation does. Names that the registers do not know are kept, for other workloads and
-/// foreign histories.
+/// The function of an operation. Register functions have their own variants; other names are
+/// interned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Function {
-    /// `read`: the observed value is what counts.
+    /// `read`: the observed value is the result.
     Read,
     /// `write`: the argument is the value written.
     Write,
     /// `cas`: the argument is the pair `[expected, new]`, which
-    /// [`ValueTable::pair`](super::values::ValueTable::pair) takes apart. One that failed says that
-    /// the register held something else only if its error's kind is [`MISMATCH`]; any other failure
-    /// says no more than that it did not happen.
+    /// [`ValueTable::pair`](super::values::ValueTable::pair) splits. A failure shows that the
+    /// register held another value only if its error kind is [`MISMATCH`]. Any other failure shows
+    /// only that the operation had no effect.
     Cas,
-    /// Any other name, in [`History::functions`](super::History::functions).
+    /// Any other function, as an ID into [`History::functions`](super::History::functions).
     Other(SmallId),
 }
 
-/// How the operation ended.
+/// The outcome of an operation: Jepsen's `ok`, `fail` or `info`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Outcome {
-    /// `ok`: it happened between its two times.
+    /// `ok`: the operation took effect between its invocation and its completion.
     Ok,
-    /// `fail`: it certainly did not happen and never will.
+    /// `fail`: the operation did not take effect and never will.
     Fail,
-    /// `info`, or no completion at all ([`Operation::is_open`]): it may have happened at its
-    /// invocation, at any time later, or never.
+    /// `info`, or no completion ([`Operation::is_open`]): the operation may take effect at any time
+    /// from its invocation on, or never.
     Unknown,
 }
 
-/// One operation.
+/// A client operation with its invocation and completion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Operation {
-    /// The logical process that issued it.
+    /// The logical process that issued the operation.
     pub process: u64,
-    /// When it was handed to the socket, in nanoseconds on the history's clock.
+    /// Time at which the request was passed to the socket, in nanoseconds on the history's clock.
     pub invoked_ns: u64,
-    /// When it returned; [`NEVER_NS`] if nobody knows that it did.
+    /// Completion time; [`NEVER_NS`] if the outcome is unknown.
     pub(crate) returned_ns: u64,
     /// The invocation's value; [`ValueId::NULL`] for a read.
     pub argument: ValueId,
-    /// What the completion saw; see [`Operation::observed`].
+    /// The value in the completion; see [`Operation::observed`].
     pub(crate) observed: ValueId,
-    /// The object acted on; `None` for operations on the whole store.
+    /// The operation's key; `None` for operations on the whole store.
     pub key: Option<KeyId>,
     pub(crate) invoke_line: u32,
-    /// 0 if there is none.
+    /// Line of the completion; 0 if there is none.
     pub(crate) complete_line: u32,
-    /// What it does.
+    /// The operation's function, such as read or write.
     pub f: Function,
-    /// The node that was asked.
+    /// The node to which the request was sent, if known.
     pub node: Option<SmallId>,
-    /// Why it failed or is unknown, in [`History::error_kinds`](super::History::error_kinds).
+    /// Why the operation failed or is indeterminate, as an ID into
+    /// [`History::error_kinds`](super::History::error_kinds).
     pub error_kind: Option<SmallId>,
-    /// How it ended.
+    /// Whether the operation succeeded, failed or is indeterminate.
     pub outcome: Outcome,
 }
 
-/// The kind of error of a compare-and-set that the store compared and refused. What it saw instead,
-/// if it says so, is [`Operation::observed`].
+/// Error kind of a compare-and-set whose comparison failed. If the store reported the actual value,
+/// it is in [`Operation::observed`].
 pub const MISMATCH: &str = "mismatch";
 
-/// The kind of a failed compare-and-set's error that nobody told: it may have compared or not.
+/// Error kind of a compare-and-set that failed without a reason, so the comparison may not have
+/// run.
 pub(crate) const UNSAID: &str = "unsaid";
 
-/// The return of an operation that is open to the end of time.
+/// Completion time of an operation whose outcome is unknown.
 pub(crate) const NEVER_NS: u64 = u64::MAX;
 
 impl Operation {
-    /// When its reply was read, in nanoseconds; `None` if the outcome is unknown, because then it
-    /// has no upper bound.
+    /// Returns the time at which the response was read, in nanoseconds. Returns `None` if the
+    /// outcome is unknown, since the operation then has no upper time bound.
     #[inline]
     pub fn returned_ns(&self) -> Option<u64> {
         (self.returned_ns != NEVER_NS).then_some(self.returned_ns)
     }
 
-    /// What the completion saw: the value of an `ok`, or the `seen` of a failure's error (`{"kind":
-    /// "mismatch", "seen": 5}`).
+    /// Returns the value of an `ok` completion, or the `seen` field of a failure's error, as in
+    /// `{"kind": "mismatch", "seen": 5}`.
     #[inline]
     pub fn observed(&self) -> Option<ValueId> {
         (self.observed != ValueId::NONE).then_some(self.observed)
     }
 
-    /// The line of the file with its invocation, counted from 1.
+    /// Returns the line number of the invocation, starting at 1.
     #[inline]
     pub fn invoke_line(&self) -> u64 {
         u64::from(self.invoke_line)
     }
 
-    /// The line of the file with its completion, if there is one.
+    /// Returns the line number of the completion, if there is one.
     #[inline]
     pub fn complete_line(&self) -> Option<u64> {
         (self.complete_line != 0).then_some(u64::from(self.complete_line))
     }
 
-    /// The same operation with an unknown outcome.
+    /// Returns a copy of the operation with an unknown outcome.
     pub(crate) fn without_outcome(self) -> Operation {
         Operation {
             outcome: Outcome::Unknown,
@@ -157,7 +157,8 @@ impl Operation {
         }
     }
 
-    /// Whether the file ends before its completion: its outcome is unknown, like that of an `info`.
+    /// Returns whether the file has no completion for the operation. Its outcome is then unknown,
+    /// as after an `info`.
     pub fn is_open(&self) -> bool {
         self.complete_line == 0
     }

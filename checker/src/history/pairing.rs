@@ -1,9 +1,9 @@
-//! Invocations and completions find each other by their process.
+//! Pairs invocations with completions by process.
 //!
-//! A process does one thing at a time, so at most one operation of it is open, and a completion
-//! belongs to that one. After an `info` a process is retired: its last operation may still take
-//! effect, so whatever its client does next is concurrent with it and needs a process of its own
-//! (Jepsen's rule; Knossos and Elle assume it).
+//! A process has at most one pending operation, and a completion belongs to that one. After an
+//! `info` the process is retired: its last operation may still take effect, so its client's later
+//! operations are concurrent with it and need a new process. This is Jepsen's rule, which Knossos
+//! and Elle assume.
 
 use std::sync::Arc;
 
@@ -17,61 +17,61 @@ use super::values::{DEPTH_MAX, ValueId};
 use super::{History, Names};
 use crate::escape::visible;
 
-/// Times past this are refused, so that sums of two times fit everywhere. 2^62 ns are 146 years.
+/// Largest accepted timestamp, about 146 years, so that the sum of two times never overflows.
 pub(crate) const TIME_NS_MAX: u64 = 1 << 62;
 
-/// Most kinds of errors that are told apart, and their longest name: both come from nodes. The rest
-/// is counted as [`OTHER_ERROR`].
+/// Limits on the number and length of error kinds, which come from untrusted nodes. Kinds beyond
+/// the limits are counted as [`OTHER_ERROR`].
 const ERROR_KINDS_MAX: usize = 1_000;
 const ERROR_KIND_BYTES_MAX: usize = 100;
 const OTHER_ERROR: &str = "other";
 
-/// Longest name that a message shows, in characters.
+/// Maximum length of a name quoted in a message.
 const NAME_CHARS_MAX: usize = 60;
 
-/// Clients with names get numbers from here on while the file is read; at the end they follow the
-/// highest number of the file.
+/// First provisional number for named clients. After reading, they are renumbered to follow the
+/// file's highest process number.
 pub(crate) const NAMED_FIRST: u64 = 1 << 63;
 
-/// Who acts and is not a client: their lines are marks.
+/// Process names that are not clients. Their events are never operations.
 pub(crate) const ACTORS: [&str; 2] = ["nemesis", "harness"];
 
-/// What each process is doing.
+/// Pairs invocations with completions by tracking the state of each process.
 #[derive(Default)]
 pub(crate) struct Pairing {
-    /// Never iterated: its order is nobody's.
+    /// Never iterated, so the hash order cannot affect results.
     processes: FxHashMap<u64, State>,
-    /// The process that a name stands for now. Never iterated either.
+    /// The current process number of each client name. Never iterated.
     by_name: FxHashMap<Arc<str>, u64>,
     /// The name of each process from [`NAMED_FIRST`] on.
     names: Vec<Arc<str>>,
-    /// Whether a write may be acknowledged with another value, because the values still have to be
-    /// taken apart.
+    /// Whether values are not yet interpreted, so a write's completion may differ from its
+    /// invocation.
     values_are_raw: bool,
 }
 
 #[derive(Clone, Copy)]
 enum State {
-    /// Has done nothing yet.
+    /// The process has no events yet.
     New,
-    /// The line and the time of its last completion.
+    /// No pending operation; holds the line and time of the last completion.
     Idle { line: u64, time_ns: u64 },
-    /// The place of its operation.
+    /// Holds the index of the pending operation.
     Open(usize),
-    /// The line of the `info`.
+    /// The process ended with an `info` on this line.
     Retired(u64),
 }
 
 impl Pairing {
-    /// For a file whose values still have to be taken apart: a write may be acknowledged with more
-    /// than its value.
+    /// Creates a pairer for uninterpreted values, where a write's completion may differ from its
+    /// invocation.
     pub(crate) fn of_raw_values() -> Pairing {
         Pairing { values_are_raw: true, ..Pairing::default() }
     }
 
-    /// The process of a client that the file calls by this name; `None` if the line is a mark.
-    /// Whoever invokes is a client. After an operation of unknown outcome the name goes on as
-    /// another process.
+    /// Returns the process number for a client name; `None` if the line is a non-client event. Any
+    /// name that invokes is a client. After an indeterminate operation, the name gets a new process
+    /// number.
     pub(crate) fn process_of(&mut self, name: &str, kind: EventType) -> Option<u64> {
         let known = self.by_name.get(name).copied();
         match (known, kind) {
@@ -96,12 +96,13 @@ impl Pairing {
         process
     }
 
-    /// Whether a process has no open operation: an `info` of it is a mark then.
+    /// Returns whether a process has no pending operation, in which case its `info` is a non-client
+    /// event.
     pub(crate) fn has_nothing_open(&self, process: u64) -> bool {
         !matches!(self.processes.get(&process), Some(State::Open(_)))
     }
 
-    /// Takes up the next event of a client.
+    /// Adds a client's next event to the history. Errors refer to named clients by name.
     pub(crate) fn take(
         &mut self,
         history: &mut History,
@@ -177,7 +178,7 @@ impl Pairing {
         }
     }
 
-    /// The history once the file has ended: what is still open stays open.
+    /// Finalises the history at end of file. Pending operations keep their unknown outcome.
     pub(crate) fn finish(self, mut history: History) -> History {
         history.operations.shrink_to_fit();
         number_names(&mut history, self.names);
@@ -185,7 +186,7 @@ impl Pairing {
     }
 }
 
-/// Gives processes with names the numbers behind all others.
+/// Renumbers the named processes to follow the highest numbered process.
 pub(crate) fn number_names(history: &mut History, names: Vec<Arc<str>>) {
     if names.is_empty() {
         return;
@@ -201,10 +202,10 @@ pub(crate) fn number_names(history: &mut History, names: Vec<Arc<str>>) {
     history.process_names = (first..).zip(names).collect();
 }
 
-/// Functions that do something with a value, so that one without it lost it.
+/// Functions whose invocation must have a `value` field.
 const NEEDS_VALUE: [&str; 6] = ["write", "put", "append", "add", "enqueue", "remove"];
 
-/// Functions whose completion says what they saw.
+/// Functions other than `read` whose `ok` completion must have a `value` field.
 const SEES_VALUE: [&str; 4] = ["get", "dequeue", "drain", "generate"];
 
 fn invocation(
@@ -285,8 +286,8 @@ fn complete(
     Ok(())
 }
 
-/// Whether the value of this function matters even if it fails: a poll in an aborted transaction
-/// may have advanced the consumer of a log.
+/// Returns whether a function's value matters even on failure: a poll in an aborted transaction may
+/// have advanced a log consumer.
 pub(crate) fn may_poll(f: &str) -> bool {
     matches!(f, "txn" | "poll")
 }
@@ -300,7 +301,8 @@ fn has_poll(history: &History, json: Option<Json<'_>>) -> bool {
     }
 }
 
-/// A completion may leave its key out; where it stands, it must be the invocation's.
+/// Checks that a completion matches its invocation: same function, same key if given, no earlier
+/// time.
 fn check_same_operation(
     history: &History,
     operation: &Operation,
@@ -334,8 +336,8 @@ fn check_same_operation(
     Ok(())
 }
 
-/// An acknowledged write may leave its value out; where it stands, it must be the invocation's. A
-/// read has nothing to leave out.
+/// Checks the value of an `ok` completion. A read must have one. A write may omit it, but must
+/// otherwise repeat the invoked value.
 fn check_value(
     history: &History,
     operation: &Operation,
@@ -364,7 +366,7 @@ fn check_value(
     }
 }
 
-/// A write that is acknowledged with another value than it was invoked with.
+/// Builds the error for a write that completed with a different value than it was invoked with.
 pub(super) fn other_value(history: &History, operation: &Operation) -> ReadErrorKind {
     ReadErrorKind::OtherValue {
         process: operation.process,
@@ -376,7 +378,7 @@ pub(super) fn other_value(history: &History, operation: &Operation) -> ReadError
     }
 }
 
-/// A name of the file in a message.
+/// Escapes and truncates a name from the file for a message.
 fn shown(name: &str) -> String {
     visible(name, NAME_CHARS_MAX)
 }
@@ -411,8 +413,7 @@ fn node(history: &mut History, name: Option<&Text<'_>>) -> Result<Option<SmallId
 }
 
 fn small_id(names: &mut Names, name: &str, what: &'static str) -> Result<SmallId, ReadErrorKind> {
-    // Asked before it is added, so that a hostile file cannot grow the table past what ids can
-    // name.
+    // Check before interning, so that a hostile file cannot grow the table beyond the range of IDs.
     let full = names.len() > usize::from(u16::MAX) - 1 && names.find(name).is_none();
     let place = if full { usize::MAX } else { names.intern(name) };
     SmallId::new(place).ok_or(ReadErrorKind::TooMany { what, limit: u64::from(u16::MAX) })

@@ -1,7 +1,8 @@
-//! Histories of several workloads that ran side by side, each with clients and objects of its own.
+//! Splits a history in which several workloads ran concurrently, each with its own clients and
+//! keys.
 //!
-//! The header lists them, with the seats of their clients: every process of a client is its seat plus a
-//! multiple of all seats, so a process tells its workload.
+//! The header lists each workload with its client indices (`seats`). A process number is its
+//! client's index plus a multiple of the total number of clients, so it identifies the workload.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -11,45 +12,46 @@ use super::mark::Header;
 use super::operation::Operation;
 use super::{Doubt, History, Mark};
 
-/// The field of a header that lists the workloads, each as a [`Part`].
+/// Header field that lists the workloads, each as a [`WorkloadPart`].
 pub const PARTS: &str = "parts";
 
-/// The field of a header that says how many seats there are.
+/// Header field with the total number of clients across all workloads.
 pub const SEATS: &str = "seats";
 
-/// The `f` of a line of the harness that says which workload was left out, and why: [`LeftOut`].
+/// The `f` of a `harness` event that reports a [`SkippedWorkload`].
 pub const LEFT_OUT_WORKLOAD: &str = "left-out-workload";
 
-/// One of several workloads.
+/// One workload in a history of several concurrent workloads.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Part {
-    /// Its name.
+    /// Name of the workload.
     pub workload: String,
-    /// The seats of its clients: from the first to before the second.
+    /// Half-open ranges of the client indices that run this workload.
     pub seats: Vec<(u64, u64)>,
-    /// Whether the store promises nothing of it, so that it breaks nothing.
+    /// Whether the store guarantees nothing for this workload, so that its anomalies are not
+    /// violations.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unpromised: bool,
-    /// What else the header of a history of this workload alone would say.
+    /// The other header fields that a history of this workload alone would have.
     #[serde(flatten)]
     pub says: Map<String, Value>,
 }
 
-/// A workload that was left out before the load.
+/// A workload that was skipped before the run's load started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeftOut {
-    /// Its name.
+    /// Name of the skipped workload.
     pub workload: String,
-    /// Why, lower case, without a full stop.
+    /// Why the workload was skipped, in lower case and without a full stop.
     pub reason: String,
 }
 
-/// The workloads of a history, if it has several.
+/// Returns the workloads that the header lists; `None` if it has no valid list.
 pub fn parts(header: &Header) -> Option<Vec<Part>> {
     Vec::deserialize(header.extra.get(PARTS)?).ok()
 }
 
-/// Whether each operation of a history belongs to one of these workloads, and to no other.
+/// Returns whether every operation of the history belongs to exactly one of these workloads.
 pub fn cover(parts: &[Part], history: &History) -> bool {
     let seats = history.header.as_ref().and_then(|header| header.extra.get(SEATS)?.as_u64());
     let has_one = |operation: &Operation, seats| {
@@ -58,7 +60,7 @@ pub fn cover(parts: &[Part], history: &History) -> bool {
     seats.is_some_and(|seats| history.operations.iter().all(|operation| has_one(operation, seats)))
 }
 
-/// The workloads that were left out.
+/// Returns the workloads that the harness skipped, with the reasons.
 pub fn left_out(history: &History) -> Vec<LeftOut> {
     let is_one = |mark: &&Mark| {
         mark.event.f == LEFT_OUT_WORKLOAD
@@ -69,13 +71,14 @@ pub fn left_out(history: &History) -> Vec<LeftOut> {
 }
 
 impl Part {
-    /// Whether an operation of a process belongs to it. `seats` counts those of all workloads.
+    /// Returns whether a process belongs to this workload. `n_clients` counts the clients of all
+    /// workloads.
     pub(crate) fn has(&self, process: u64, seats: u64) -> bool {
         let seat = process % seats.max(1);
         self.seats.iter().any(|(first, behind)| (*first..*behind).contains(&seat))
     }
 
-    /// Its operations, as a history of their own.
+    /// Returns this workload's operations as a separate history, without non-client events.
     pub fn of(&self, history: &History) -> History {
         let mut header = history.header.clone();
         let seats = header.as_ref().and_then(|header| header.extra.get(SEATS)?.as_u64());

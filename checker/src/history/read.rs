@@ -1,9 +1,8 @@
-//! Our own files: lines become operations, operations find their completions.
+//! Reads histories in Squall's own format, pairing invocations with completions.
 //!
-//! Nothing of the file is trusted: a line is bounded before it is stored, nesting before it is
-//! followed, and every way in which a history can contradict itself is an error with its line. A
-//! last line that was cut is no error: the recorder writes an event to the file before it acts on
-//! it, so every prefix of a file is a history.
+//! The file is untrusted: line length and nesting depth are bounded, and every inconsistency is an
+//! error with a line number. A truncated last line is not an error. The recorder writes each event
+//! before acting on it, so every prefix of a file is a valid history.
 
 use std::io::Read;
 
@@ -24,31 +23,31 @@ use super::vocabulary::{Term, reports_absence};
 use super::{CutLine, History, Mark};
 use crate::escape::visible;
 
-/// Longest line: a value of 16 MiB is far past what a store under test holds in one key.
+/// Maximum line length. 16 MiB is far more than a store under test holds in one key.
 pub const LINE_BYTES_MAX: usize = 16 << 20;
 
-/// Longest message about a line in characters: it may quote the line.
+/// Maximum length of a parse error message, which may quote the line.
 const ERROR_CHARS_MAX: usize = 200;
 
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
-/// The format version we read and write.
+/// The version of the history format that Squall reads and writes.
 pub const FORMAT_VERSION: u32 = 1;
 
 impl History {
-    /// Reads a history, line by line.
+    /// Reads a history in Squall's format.
     ///
     /// # Errors
-    /// With the line, if the source cannot be read, if a line is no event or if the events
+    /// Fails with a line number if the source cannot be read, a line is not an event, or events
     /// contradict each other; see [`ReadErrorKind`].
     pub fn read(source: impl Read + Send) -> Result<History, ReadError> {
         History::read_chunked(source, Chunking::default())
     }
 
-    /// The same in other chunks, on several threads.
+    /// Reads a history like [`History::read`], with the given chunk size and number of threads.
     ///
     /// # Errors
-    /// The same too.
+    /// Fails in the same cases as [`History::read`].
     pub fn read_chunked(
         mut source: impl Read + Send,
         chunking: Chunking,
@@ -56,8 +55,8 @@ impl History {
         Reader::default().read(&mut source, chunking)
     }
 
-    /// Reads lines that may be somebody else's, whose values still have to be understood. Where a
-    /// header says that they are ours, they are read as by [`History::read`].
+    /// Reads a history that may come from another tool, leaving its values to be interpreted later.
+    /// If the header shows that Squall recorded it, this is the same as [`History::read`].
     pub(crate) fn read_raw(
         mut source: impl Read + Send,
         chunking: Chunking,
@@ -75,7 +74,7 @@ pub(super) struct Reader {
     begun: bool,
 }
 
-/// A line of the usual spelling.
+/// A line that the fast path has parsed: an operation's event or a change feed event.
 pub(super) enum Row {
     Operation(FastLine),
     Event(FastEvent),
@@ -94,7 +93,8 @@ impl LineReader for Reader {
     }
 
     fn take_rows(&mut self, piece: &[u8], rows: &[Row]) -> Result<(), ReadError> {
-        // To look at all bytes once is faster than at each name, unless few lines are taken.
+        // Validating UTF-8 once for the whole chunk is faster than for each name, unless there are
+        // few rows.
         let are_most = 2 * rows.len() * Self::LINE_BYTES_USUAL >= piece.len();
         let whole = are_most.then(|| std::str::from_utf8(piece).ok()).flatten();
         for row in rows {
@@ -122,7 +122,7 @@ impl LineReader for Reader {
     }
 
     fn take_line(&mut self, line: &[u8]) -> Result<(), ReadError> {
-        // A line's end may be two bytes long.
+        // Allow two bytes for a CRLF line ending.
         let bound = LINE_BYTES_MAX + 2;
         if line.len() > bound || (line.len() == bound && line.last() != Some(&b'\n')) {
             return Err(self.error_at_next(ReadErrorKind::LineTooLong { limit: LINE_BYTES_MAX }));
@@ -141,7 +141,8 @@ fn at_line(line: u64, kind: ReadErrorKind) -> ReadError {
 }
 
 impl Reader {
-    /// Not generic, so that it is compiled here, where speed counts, and not with its caller.
+    /// Not generic, so that it is compiled with this crate's optimisation level rather than the
+    /// caller's.
     fn read(
         mut self,
         source: &mut (dyn Read + Send),
@@ -156,7 +157,7 @@ impl Reader {
     }
 
     fn take(&mut self, line: &[u8]) -> Result<(), ReadError> {
-        // Editors of some systems put the mark of UTF-8 before the first line.
+        // Some editors put a UTF-8 byte order mark before the first line.
         let line =
             if self.begun { line } else { line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line) };
         let text = line.trim_ascii();
@@ -168,8 +169,8 @@ impl Reader {
             if first && is_header(text) { self.take_header(text) } else { self.take_event(text) };
         let number = self.history.lines;
         match result {
-            // Only the last line has no end. What is wrong with it before its bytes run out is
-            // still an error.
+            // A last line without a newline may be truncated. An error before its end is still an
+            // error.
             Err(Fault { cut: true, .. }) if line.last() != Some(&b'\n') => {
                 self.history.cut_line = Some(CutLine { line: number, bytes: line.len() });
                 Ok(())
@@ -204,7 +205,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Stores the other fields of a foreign line. A line that reports an absent key needs no value.
+    /// Stores the non-standard fields of a line from another tool. A line that reports an absent
+    /// key gets a null value.
     fn keep_extra_fields(&mut self, text: &[u8], line: &mut Line<'_>) {
         let optional = [
             line.f.as_str() != UNNAMED,
@@ -231,7 +233,7 @@ impl Reader {
 
     fn take_event(&mut self, text: &[u8]) -> Result<(), Fault> {
         if !text.starts_with(b"{") {
-            // serde would also take a list for the fields in order.
+            // Without this check, serde would also accept an array of the fields in order.
             return Err(Fault {
                 column: Some(1),
                 cut: false,
@@ -267,25 +269,25 @@ impl Reader {
     }
 }
 
-/// Whether the file's first line is a header: no event has this field, which may stand anywhere in
-/// it (`jq -S` sorts the fields).
+/// Returns whether a line has the `squall_history` field, which no event has. The field may be
+/// anywhere in the line, since `jq -S` sorts fields.
 fn is_header(text: &[u8]) -> bool {
     #[derive(Deserialize)]
     struct Marker {
         #[serde(rename = "squall_history")]
         _version: IgnoredAny,
     }
-    // Ours begins with the field, by which a cut header is known too.
+    // Squall writes this field first, which also identifies a truncated header.
     let begins = text
         .strip_prefix(b"{")
         .is_some_and(|rest| rest.trim_ascii_start().starts_with(b"\"squall_history\""));
     begins || (text.starts_with(b"{") && serde_json::from_slice::<Marker>(text).is_ok())
 }
 
-/// What is wrong with one line.
+/// An error within one line, without its line number.
 struct Fault {
     column: Option<usize>,
-    /// Whether the bytes ran out.
+    /// Whether the input ended before the JSON value did.
     cut: bool,
     kind: ReadErrorKind,
 }
@@ -298,16 +300,16 @@ impl From<ReadErrorKind> for Fault {
 
 impl Fault {
     fn of_json(error: &serde_json::Error, text: &[u8]) -> Fault {
-        // serde_json counts lines within the slice it was given: always line 1 here, and the
-        // message ends with the place.
+        // serde_json ends its message with a position in the slice, which is always line 1, so
+        // strip it.
         let column = (error.column() > 0).then(|| error.column());
         let message = error.to_string();
         let reason =
             message.rsplit_once(" at line ").map_or(message.as_str(), |(reason, _)| reason);
         Fault {
             column,
-            // A number cut behind its point is no end of input to serde_json but a bad number, at
-            // the last byte.
+            // For a number truncated after its decimal point, serde_json reports a syntax error at
+            // the last byte rather than end of input.
             cut: error.is_eof() || (error.is_syntax() && error.column() >= text.len()),
             kind: ReadErrorKind::Json(visible(reason, ERROR_CHARS_MAX)),
         }

@@ -1,4 +1,4 @@
-//! Histories for tests: operations given directly, and a notation that fits on a line.
+//! Builds histories for tests, from `Operation` values or from a one-line notation.
 
 use std::env;
 
@@ -6,8 +6,8 @@ use super::History;
 use super::operation::{Function, KeyId, NEVER_NS, Operation, Outcome, SmallId};
 use super::values::ValueId;
 
-/// An operation on the only key, of a process of its own; `None` is null, and a return of `None` is
-/// an unknown outcome.
+/// Builds an operation on key 0 whose process number is `index`. A `value` of `None` is null, and a
+/// `returned_ns` of `None` makes the outcome unknown.
 pub(crate) fn operation(
     place: u32,
     f: Function,
@@ -39,22 +39,22 @@ pub(crate) fn operation(
 }
 
 impl Operation {
-    /// The same read with another value seen.
+    /// Returns this read with a different observed value.
     pub(crate) fn seeing(self, value: ValueId) -> Operation {
         Operation { observed: value, ..self }
     }
 
-    /// The same times and outcome of something else.
+    /// Returns an operation with the same times and outcome but another function and argument.
     pub(crate) fn asking(self, f: Function, argument: ValueId) -> Operation {
         Operation { f, argument, observed: ValueId::NONE, ..self }
     }
 
-    /// The same operation, refused.
+    /// Returns this operation with the outcome `Fail`.
     pub(crate) fn refused(self) -> Operation {
         Operation { outcome: Outcome::Fail, ..self }
     }
 
-    /// The same operation while its completion is not recorded yet.
+    /// Returns this operation without its completion.
     pub(crate) fn still_open(self) -> Operation {
         Operation {
             returned_ns: NEVER_NS,
@@ -66,8 +66,7 @@ impl Operation {
     }
 }
 
-/// An operation of any model: `("enqueue", key, argument, seen)` as JSON, its times, and its
-/// outcome.
+/// A test operation of any model, with its argument and result as JSON text.
 pub(crate) struct Written {
     pub(crate) f: &'static str,
     pub(crate) key: Option<&'static str>,
@@ -78,7 +77,7 @@ pub(crate) struct Written {
     pub(crate) outcome: Outcome,
 }
 
-/// A history of such operations, each of a process of its own.
+/// Builds a history in which each operation has its own process.
 pub(crate) fn of_written(written: &[Written]) -> History {
     let mut history = History::default();
     for (place, operation) in (0..).zip(written) {
@@ -113,16 +112,16 @@ pub(crate) fn of_written(written: &[Written]) -> History {
     history
 }
 
-/// A history of one key named `k`.
+/// Builds a history with a single key named `k`.
 pub(crate) fn of_operations(operations: Vec<Operation>) -> History {
     let mut history = History { operations, ..History::default() };
     history.keys.intern("k");
     history
 }
 
-/// A history from lines `process f value invoked_ms returned_ms [ok|fail|unknown]`, through the
-/// reader: `3 write 17 1100 1203`. A dash as value is null, a dash as return means no completion.
-/// Process p asks node n(p).
+/// Builds a history through the reader from lines `process f value invoked_ms returned_ms
+/// [ok|fail|unknown]`, such as `3 write 17 1100 1203`. A dash means null as the value, and no
+/// completion as the return time. Process `p` uses node `n<p>`.
 pub(crate) fn of_notation(notation: &str) -> History {
     let mut events: Vec<(u64, bool, String)> = Vec::new();
     for row in notation.lines().map(str::trim).filter(|row| !row.is_empty()) {
@@ -151,8 +150,8 @@ pub(crate) fn of_notation(notation: &str) -> History {
     History::read(lines.join("\n").as_bytes()).unwrap()
 }
 
-/// How often a test tries something drawn: a tenth of `all`, or all of it where `SQUALL_LONG` is
-/// set. CI does both, the latter every night.
+/// Returns the number of rounds for a randomised test: a tenth of `full`, or all of it if
+/// `SQUALL_LONG` is set. CI runs both, the long variant nightly.
 pub(crate) fn rounds(all: usize) -> usize {
     if env::var_os("SQUALL_LONG").is_some() { all } else { all / 10 }
 }

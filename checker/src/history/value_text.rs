@@ -1,17 +1,17 @@
 //! Conventions for the JSON text in which a history stores its values. The format readers produce
 //! this text, and the models and checkers interpret it.
 
-/// What stands for a null that is a value, where registers begin with another.
+/// Placeholder for a real null, used when null represents a non-null initial value.
 pub(crate) const REAL_NULL: &str = "{\"nil\":null}";
 
-/// A name as JSON text, without its marks.
+/// Strips the quotes and any leading colon from a JSON string; `None` for other JSON values.
 pub(crate) fn name_of(f: &str) -> Option<&str> {
     let name = f.strip_prefix('"')?.strip_suffix('"')?;
     Some(name.strip_prefix(':').unwrap_or(name))
 }
 
-/// The integer or truth value that a string holds, spelled as itself. White space around it is the
-/// client's: many a shell adds the end of a line.
+/// Returns the integer or boolean within a JSON string, without the quotes. Surrounding white space
+/// is ignored, since shell-based clients often add a newline.
 pub(crate) fn number_of(item: &str) -> Option<&str> {
     let mut inner = item.strip_prefix('"')?.strip_suffix('"')?.trim_matches(' ');
     while let Some(shorter) = SPACES.iter().find_map(|space| inner.strip_suffix(space)) {
@@ -24,5 +24,5 @@ pub(crate) fn number_of(item: &str) -> Option<&str> {
     (inner.parse::<i64>().ok()?.to_string() == inner).then_some(inner)
 }
 
-/// White space as JSON spells it in a string.
+/// The JSON escapes for white space.
 const SPACES: [&str; 3] = ["\\n", "\\r", "\\t"];

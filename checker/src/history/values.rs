@@ -1,10 +1,10 @@
-//! Values as numbers that are equal exactly if the values are.
+//! Represents JSON values as IDs that are equal exactly if the values are equal.
 //!
-//! Small integers, which is what our workloads write, are stored in the number itself, and so are
-//! lists of two of them, which is what a `cas` is asked with. Everything else is interned as
-//! canonical JSON text: white space and escapes of the file do not make two values of one, and
-//! numbers are compared by their digits, never as floats: two large unique values rounded to one
-//! would be a false alarm, and so would `1` and `1.0` taken for two.
+//! Small integers, which Squall's workloads write, are encoded in the ID itself, as are pairs of
+//! them, the argument of a `cas`. Everything else is interned as canonical JSON, so white space and
+//! escapes do not matter. Numbers are compared by their digits, never as floats. Rounding two large
+//! unique values to one would cause a false positive, and so would treating `1` and `1.0` as
+//! different.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -17,34 +17,35 @@ use serde_json::value::RawValue;
 use super::annotations::Annotations;
 use super::extra_fields::ExtraFields;
 
-/// A value: equal ids of one history are equal values.
+/// The ID of a value. Within one history, IDs are equal exactly if their values are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ValueId(i64);
 
 impl ValueId {
     /// JSON's `null`: the value of a register that was never written.
     pub const NULL: ValueId = ValueId(-1);
-    /// No value at all; never handed out.
+    /// Marks a missing value. Public getters return `None` instead.
     pub(crate) const NONE: ValueId = ValueId(-3);
 
-    /// The id of an integer, if it fits 63 bits; larger ones are interned by their digits.
+    /// Returns the ID of an integer that fits 63 bits. Larger integers must be interned.
     #[inline]
     pub fn of_integer(integer: i64) -> Option<ValueId> {
         integer.checked_mul(2).map(ValueId)
     }
 
-    /// The integer, unless the value is something else.
+    /// Returns the value if it is an integer that fits 63 bits.
     #[inline]
     pub fn integer(self) -> Option<i64> {
         (self.0 & 1 == 0).then_some(self.0 >> 1)
     }
 
     fn of_place(place: usize) -> ValueId {
-        // A place is far below 2^62: each costs at least two bytes of memory.
+        // Cannot overflow: each entry takes at least two bytes of memory, so an index is far below
+        // 2^62.
         ValueId((place as i64) << 1 | 1)
     }
 
-    /// The list of two integers of at most 30 bits each, sign included; longer ones are interned.
+    /// Encodes a pair inline if both values are signed 30-bit integers.
     fn of_small_pair(first: ValueId, second: ValueId) -> Option<ValueId> {
         let half = |value: ValueId| value.integer().filter(|integer| SMALL.contains(integer));
         let (first, second) = (half(first)?, half(second)?);
@@ -52,7 +53,7 @@ impl ValueId {
         Some(ValueId(SMALL_PAIRS - 2 * packed))
     }
 
-    /// The integers of such a list.
+    /// Decodes an inline pair; `None` for any other value.
     fn small_pair(self) -> Option<(ValueId, ValueId)> {
         let packed =
             (self.0 & 1 == 1 && self.0 <= SMALL_PAIRS).then(|| (SMALL_PAIRS - self.0) >> 1)?;
@@ -61,52 +62,52 @@ impl ValueId {
             .then(|| (half(packed >> HALF_BITS), half(packed & ((1 << HALF_BITS) - 1))))
     }
 
-    /// Whether it is a list that stands in its own number.
+    /// Returns whether the ID encodes a pair of small integers inline.
     pub(crate) fn is_small_pair(self) -> bool {
         self.small_pair().is_some()
     }
 
-    /// Whether the number says by itself what the value is.
+    /// Returns whether the ID encodes its value without a table entry.
     pub(crate) fn is_by_itself(self) -> bool {
         self.integer().is_some() || self == ValueId::NULL || self.is_small_pair()
     }
 
-    /// The number behind the id, which only a [`ValueTable`] can tell.
+    /// Returns the raw ID, which in general needs its [`ValueTable`] to be interpreted.
     pub(super) fn raw(self) -> i64 {
         self.0
     }
 
-    /// The id of such a number, which may name nothing.
+    /// Wraps a raw ID without checking that it denotes a value.
     pub(super) fn of_raw(raw: i64) -> ValueId {
         ValueId(raw)
     }
 
-    /// The place in its table, unless it is its own number.
+    /// Returns the value's index in its table; `None` for an inline value.
     pub(super) fn place(self) -> Option<usize> {
         (self.0 & 1 == 1 && self.0 > 0).then_some((self.0 >> 1) as usize)
     }
 }
 
-/// Bits of an integer in a small pair.
+/// Number of bits for each integer in a small pair.
 const HALF_BITS: u32 = 30;
 
-/// The integers of small pairs.
+/// Range of the integers that fit in a small pair.
 const SMALL: std::ops::Range<i64> = -(1 << (HALF_BITS - 1))..1 << (HALF_BITS - 1);
 
-/// The id of the first small pair. They go down from here, on odd numbers, over 60 bits.
+/// ID of the first small pair. The other 2^60 - 1 pairs take the odd numbers below it.
 const SMALL_PAIRS: i64 = -5;
 
-/// The values of one history that are not numbers by themselves ([`ValueId`]).
+/// Interns the values of a history that a [`ValueId`] cannot encode inline.
 #[derive(Clone, Default)]
 pub struct ValueTable {
     entries: Vec<Entry>,
-    /// Never iterated: its order is nobody's.
+    /// Never iterated, so the hash order cannot affect results.
     texts: FxHashMap<Arc<str>, usize>,
-    /// Never iterated either.
+    /// Never iterated, like `texts`.
     pairs: FxHashMap<(ValueId, ValueId), usize>,
-    /// Stored here because the released `History` cannot gain a member.
+    /// Stored here because `History` is a released type and cannot gain a field.
     pub(super) extra_fields: Option<Arc<ExtraFields>>,
-    /// Stored here for the same reason.
+    /// Stored here because `History` cannot gain a field.
     pub(super) annotations: Option<Arc<Annotations>>,
 }
 
@@ -116,26 +117,26 @@ impl fmt::Debug for ValueTable {
     }
 }
 
-/// A value that is stored.
+/// An entry of the value table.
 #[derive(Debug, Clone)]
 pub(crate) enum Entry {
     /// Canonical JSON.
     Text(Arc<str>),
-    /// A list of two that is no small pair. Every `cas` has one as its argument, so it must cost no
-    /// more than two numbers, and come apart again.
+    /// A two-element list that cannot be encoded inline. Every `cas` has a pair as its argument, so
+    /// pairs must be compact and cheap to split.
     Pair(ValueId, ValueId),
 }
 
-/// A value nested deeper than [`DEPTH_MAX`].
+/// Error for a value that is nested deeper than [`DEPTH_MAX`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TooDeep;
 
-/// Deepest nesting of lists and maps: serde_json's own limit, so that whatever it reads we can
-/// compare without deep recursion.
+/// Maximum nesting of lists and maps. It equals serde_json's limit, so anything that serde_json
+/// parses can be compared without deep recursion.
 pub(crate) const DEPTH_MAX: usize = 128;
 
 impl ValueTable {
-    /// The canonical JSON text of a value.
+    /// Returns the canonical JSON text of a value.
     pub fn text(&self, value: ValueId) -> Cow<'_, str> {
         if let Some(integer) = value.integer() {
             return integer.to_string().into();
@@ -145,7 +146,7 @@ impl ValueTable {
         }
         match value.place().and_then(|place| self.entries.get(place)) {
             Some(Entry::Text(text)) => Cow::Borrowed(text),
-            // As deep as the value is nested, at most `DEPTH_MAX`.
+            // The recursion is bounded by `DEPTH_MAX`.
             Some(Entry::Pair(first, second)) => {
                 format!("[{},{}]", self.text(*first), self.text(*second)).into()
             }
@@ -153,7 +154,8 @@ impl ValueTable {
         }
     }
 
-    /// The two values of a list of two: what a `cas` expected, and what it put in its place.
+    /// Splits a two-element list, such as the expected and new values of a `cas`; `None` for other
+    /// values.
     pub fn pair(&self, value: ValueId) -> Option<(ValueId, ValueId)> {
         value.small_pair().or_else(|| {
             match value.place().and_then(|place| self.entries.get(place))? {
@@ -163,7 +165,7 @@ impl ValueTable {
         })
     }
 
-    /// The id of the list `[first, second]`.
+    /// Returns the ID of the list `[first, second]`, interning it if necessary.
     pub fn pair_of(&mut self, first: ValueId, second: ValueId) -> ValueId {
         if let Some(small) = ValueId::of_small_pair(first, second) {
             return small;
@@ -175,22 +177,22 @@ impl ValueTable {
         ValueId::of_place(place)
     }
 
-    /// The stored values, in the order of their places.
+    /// Returns the interned values in index order.
     pub(crate) fn entries(&self) -> &[Entry] {
         &self.entries
     }
 
-    /// How many values are stored here.
+    /// Returns the number of interned values, which excludes inline ones.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether every value is a small integer, null, or a list of two small integers.
+    /// Returns whether nothing is interned: every value is a small integer, null or a small pair.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// The id of the value with this JSON text, as it stands in the file.
+    /// Returns the ID of a value given as JSON text in any spelling, interning it if necessary.
     pub(crate) fn intern(&mut self, json: &str) -> Result<ValueId, TooDeep> {
         self.intern_at(json, 0)
     }
@@ -225,7 +227,7 @@ impl ValueTable {
     }
 }
 
-/// The items of a list of two.
+/// Splits a two-element JSON array into the text of its items.
 fn two_items(json: &str) -> Option<(&str, &str)> {
     let inside = json.strip_prefix('[')?.strip_suffix(']')?;
     // Two plain numbers, the common case, need no parser.
@@ -244,8 +246,8 @@ fn small_integer(json: &str) -> Option<ValueId> {
     json.parse::<i64>().ok().and_then(ValueId::of_integer)
 }
 
-/// One text per value: no white space, shortest escapes, the fields of maps in order, numbers by
-/// their digits.
+/// Returns the canonical JSON text: no white space, shortest escapes, sorted keys, normalised
+/// numbers.
 fn canonical(json: &str, depth: usize) -> Result<Cow<'_, str>, TooDeep> {
     if depth > DEPTH_MAX {
         return Err(TooDeep);
@@ -255,7 +257,7 @@ fn canonical(json: &str, depth: usize) -> Result<Cow<'_, str>, TooDeep> {
     }
     match json.as_bytes().first() {
         Some(b'"') if json.contains('\\') => {
-            // Lone surrogates have no text of their own; such a string stays as it came.
+            // A string with a lone surrogate cannot be decoded, so it is left unchanged.
             Ok(serde_json::from_str::<String>(json)
                 .map_or(Cow::Borrowed(json), |text| quoted(&text).into()))
         }
@@ -288,8 +290,8 @@ fn canonical(json: &str, depth: usize) -> Result<Cow<'_, str>, TooDeep> {
     }
 }
 
-/// Whether a text is an integer, or a list of integers, that is spelled as it would be here. Long
-/// lists of them are the answers of sets.
+/// Returns whether the text is an integer, or a list of integers, in canonical form. This is a fast
+/// path for the long results of set reads.
 fn is_plain(json: &str) -> bool {
     let items = json.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(json);
     let mut digits = 0;
@@ -308,16 +310,15 @@ fn is_plain(json: &str) -> bool {
     last.is_ascii_digit()
 }
 
-/// Longest integer, in digits, that is surely spelled out.
+/// Maximum digits of an integer that the fast path accepts as canonical.
 const DIGITS_PLAIN_MAX: usize = 18;
 
-/// Longest integer, in digits, that is spelled out where the file has an exponent; longer ones keep
-/// it.
+/// Largest power of ten that is written out as zeros. Beyond it, a number keeps its exponent.
 const DIGITS_MAX: i64 = 40;
 
-/// One text for numerically equal numbers: all significant digits, with an exponent of ten only
-/// where the number is no short integer or short decimal. `None` for an exponent past 64 bits: such
-/// a number stays as it came.
+/// Returns the same text for all numerically equal numbers: all significant digits, with an
+/// exponent only for very large or small magnitudes. Returns `None` if the exponent does not fit 64
+/// bits.
 fn canonical_number(json: &str) -> Option<String> {
     let (sign, magnitude) = json.strip_prefix('-').map_or(("", json), |magnitude| ("-", magnitude));
     let (mantissa, exponent) = magnitude.split_once(['e', 'E']).unwrap_or((magnitude, "0"));

@@ -1,20 +1,20 @@
-//! The names of fields and answers that change what an operation of a key-value store means.
+//! The field names and responses that change the meaning of an operation on a key-value store.
 //!
-//! `docs/formats.md` has the same table, and a test compares the two. Names are compared without
-//! case and punctuation, so `If-Match` and `ifMatch` are `if_match`.
+//! `docs/formats.md` has the same table, and a test compares the two. Names are compared ignoring
+//! case and punctuation, so `If-Match` and `ifMatch` both match `if_match`.
 
-/// What a field or an answer means.
+/// The meaning of a recognised field name or response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Term {
-    /// Field: the change applies only if the key holds this value.
+    /// Field: the mutation applies only if the key holds this value.
     Expected,
-    /// Field: only if the key's value has this ETag or version.
+    /// Field: the mutation applies only if the key has this ETag or version.
     IfMatch,
-    /// Field: the same for versions that count the writes of a key, from 0.
+    /// Field: like `IfMatch`, for versions that count the writes to a key from 0.
     IfVersion,
-    /// Field: only if the key is absent.
+    /// Field: the mutation applies only if the key is absent.
     IfAbsent,
-    /// Field: only if the key exists.
+    /// Field: the mutation applies only if the key exists.
     IfPresent,
     /// Field: the ETag or version that the store returned.
     Tag,
@@ -22,41 +22,41 @@ pub(crate) enum Term {
     Found,
     /// Field: whether a delete removed something, how many keys, or the value that it removed.
     Deleted,
-    /// Field: what a delete returned is only an acknowledgement.
+    /// Field: the result of a delete, which is only an acknowledgement.
     Ack,
-    /// Field: the key may expire after so many seconds.
+    /// Field: the key may expire after this many seconds.
     Ttl,
-    /// Field: the same in milliseconds.
+    /// Field: the key may expire after this many milliseconds.
     TtlMs,
     /// Field: the key may expire at any time.
     Lease,
-    /// Field: the first key of a range, where it is not the operation's key.
+    /// Field: the first key of a range, if it is not the operation's key.
     RangeStart,
-    /// Field: the first key after a range.
+    /// Field: the exclusive upper bound of a range.
     RangeEnd,
-    /// Field: the last key of a range.
+    /// Field: the inclusive upper bound of a range.
     RangeLast,
     /// Field: the prefix of a range, or `true` if the operation's key is the prefix.
     Prefix,
-    /// Field: how many keys a range read returns at most.
+    /// Field: the maximum number of keys that a range read returns.
     Limit,
-    /// Field: several keys on which one operation acts.
+    /// Field: the list of keys of a multi-key operation.
     Keys,
-    /// Field: a list that is the name of one key.
+    /// Field: a list that is a single composite key.
     OneKey,
-    /// Field: groups operations into transactions.
+    /// Field: an ID that groups operations into transactions.
     Transaction,
-    /// Answer: a read or a delete found no such key.
+    /// Response: a read or a delete did not find the key.
     Absent,
-    /// Answer: the condition of a change did not hold.
+    /// Response: the condition of a mutation did not hold.
     Mismatch,
-    /// Value of an `Expected` field that stands for no condition.
+    /// A value of an `Expected` field that means "no condition".
     NoCondition,
-    /// The unit of times whose field does not name one.
+    /// The unit of timestamps whose field name has no unit suffix.
     Unit,
 }
 
-/// Each term, its word in `--fields`, and the names that are recognised without that option.
+/// Each term with its name in `--fields` and the names that are recognised by default.
 pub(crate) const TABLE: [(Term, &str, &[&str]); 24] = [
     (
         Term::Expected,
@@ -153,28 +153,28 @@ pub(crate) const TABLE: [(Term, &str, &[&str]); 24] = [
 ];
 
 impl Term {
-    /// The term that a user names with this word in `--fields`.
+    /// Parses a term's name as written in `--fields`.
     pub(crate) fn from_option(word: &str) -> Option<Term> {
         TABLE.iter().find(|(_, option, _)| *option == word).map(|(term, ..)| *term)
     }
 
-    /// Its word in `--fields`.
+    /// Returns the term's name in `--fields`.
     pub(crate) fn option(self) -> &'static str {
         TABLE.iter().find(|(term, ..)| *term == self).map_or("", |(_, option, _)| option)
     }
 
-    /// Whether `--fields` gives it the name of a field, and not a word or a value.
+    /// Returns whether the term applies to a field name rather than to a response or a value.
     pub(crate) fn is_field(self) -> bool {
         !matches!(self, Term::Absent | Term::Mismatch | Term::NoCondition | Term::Unit)
     }
 
-    /// The meaning of a field with this name. `request.ttl` is `ttl`.
+    /// Looks up a field name. Only the last path segment counts, so `request.ttl` matches `ttl`.
     pub(crate) fn from_field(name: &str) -> Option<Term> {
         Term::find(name.rsplit('.').next().unwrap_or(name), true)
     }
 
-    /// The meaning of a status or an error: `NoSuchKey`, `NoSuchKey: it does not exist`, `404 Not
-    /// Found`.
+    /// Looks up a status or error such as `NoSuchKey`, `NoSuchKey: it does not exist` or
+    /// `404 Not Found`.
     pub(crate) fn from_answer(text: &str) -> Option<Term> {
         answer_words(text).find_map(|word| Term::find(word, false))
     }
@@ -186,13 +186,14 @@ impl Term {
     }
 }
 
-/// The parts of a status or an error that may name it: its start, or all of it.
+/// Returns the parts of a status or error that may identify it: a leading numeric code, the text
+/// before a colon, and the whole text.
 pub(crate) fn answer_words(text: &str) -> impl Iterator<Item = &str> {
     let code = text.split_once(' ').map(|(code, _)| code).filter(|it| it.parse::<u16>().is_ok());
     [code, text.split_once(':').map(|(start, _)| start), Some(text)].into_iter().flatten()
 }
 
-/// Whether two names are equal apart from case and punctuation.
+/// Returns whether two names are equal, ignoring case and punctuation.
 pub(crate) fn same_name(one: &str, other: &str) -> bool {
     fn letters(name: &str) -> impl Iterator<Item = u8> {
         name.bytes().filter(|it| !it.is_ascii() || it.is_ascii_alphanumeric())
@@ -202,7 +203,7 @@ pub(crate) fn same_name(one: &str, other: &str) -> bool {
         .eq(letters(other).map(|it| it.to_ascii_lowercase()))
 }
 
-/// Whether a field says that the key was not found.
+/// Returns whether a field, such as `"found":false`, reports that the key was not found.
 pub(crate) fn reports_absence(name: &str, json: &str) -> bool {
     matches!(json, "false" | "0") && Term::from_field(name) == Some(Term::Found)
 }

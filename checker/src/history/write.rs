@@ -1,82 +1,83 @@
-//! Lines of a history file as the recorder writes them: two per operation, while the load runs.
+//! Serialises the lines of a history file. The recorder writes two per operation while the workload
+//! runs.
 //!
-//! [`OperationLine`] is an [`Event`] that owns nothing and holds no [`serde_json::Value`], so that
-//! a line costs one pass over its bytes and no allocation. What stands in it may be hostile (keys,
-//! foreign values, errors of nodes): serde_json escapes it, and no line ever holds a line end.
+//! [`OperationLine`] is a borrowed [`Event`] without any [`serde_json::Value`], so a line takes one
+//! pass and no allocation. Keys, values and node errors are untrusted; serde_json escapes them, so
+//! a line never contains a newline.
 
 use serde::Serialize;
 
 use super::event::{Event, EventType};
 use super::mark::Header;
 
-/// One line of a client's operation.
+/// The invocation or completion line of a client operation, borrowed for writing.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct OperationLine<'a> {
-    /// Identity only; order is by time.
+    /// Identifies the event. Events are ordered by time, not by index.
     pub index: u64,
-    /// Nanoseconds on the clock the header names.
+    /// Time in nanoseconds on the clock that the header names.
     #[serde(rename = "time")]
     pub time_ns: u64,
-    /// What the line says.
+    /// The event type: `invoke`, `ok`, `fail` or `info`.
     #[serde(rename = "type")]
     pub kind: EventType,
-    /// The logical process.
+    /// The logical process that issued the operation.
     pub process: u64,
-    /// `read`, `write`.
+    /// The function name, such as `read` or `write`.
     pub f: &'a str,
-    /// The object acted on.
+    /// The operation's key, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<&'a str>,
-    /// The argument or what was seen.
+    /// The argument of an invocation, or the result of a completion.
     pub value: LineValue<'a>,
-    /// The node that was asked.
+    /// The node to which the request was sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<&'a str>,
-    /// Why a `fail` or `info`.
+    /// The reason for a `fail` or `info`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<LineError<'a>>,
 }
 
-/// The value of a line.
+/// The `value` field of an operation line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub enum LineValue<'a> {
-    /// `null`: no argument, nothing seen.
+    /// `null`: no argument or no result.
     Null,
     /// An integer.
     Number(i64),
     /// A string.
     Text(&'a str),
-    /// `[expected, new]` of a compare-and-set; nothing expected is null.
+    /// The `[expected, new]` pair of a compare-and-set. `None` is written as null.
     Pair(Option<i64>, i64),
     /// A list of integers.
     List(&'a [i64]),
 }
 
-/// The error of a line.
+/// The `error` field of an operation line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct LineError<'a> {
-    /// One word that tells errors apart: `timeout`.
+    /// A single word that classifies the error, such as `timeout`.
     pub kind: &'a str,
-    /// What a person should know.
+    /// A human-readable description; omitted if empty.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub message: &'a str,
-    /// What was seen instead of what was expected.
+    /// The value that was found instead of the expected one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seen: Option<LineValue<'a>>,
 }
 
-/// Appends the header's line.
+/// Appends the header to `out` as one JSON line.
 pub fn write_header(out: &mut Vec<u8>, header: &Header) {
     write_line(out, header);
 }
 
-/// Appends the line of an event of any shape: marks, imports.
+/// Appends an arbitrary event, such as a non-client or imported one, as one JSON line.
 pub fn write_event(out: &mut Vec<u8>, event: &Event) {
     write_line(out, event);
 }
 
-/// Appends a line of a change feed, whose fields beside time and process these are.
+/// Appends a change feed event. `body` has all fields except the index, time, type and process.
 pub fn write_feed(
     out: &mut Vec<u8>,
     (index, time): (u64, u64),
@@ -95,7 +96,7 @@ pub fn write_feed(
     write_line(out, &Line { index, time, r#type: "feed", process, body });
 }
 
-/// Appends the line of an operation.
+/// Appends an invocation or completion to `out` as one JSON line.
 pub fn write_operation(out: &mut Vec<u8>, line: &OperationLine<'_>) {
     write_line(out, line);
 }

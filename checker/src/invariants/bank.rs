@@ -1,12 +1,13 @@
-//! `transfer` moves money between accounts, `read` shows all balances: a map from account to
-//! balance, or a list.
+//! Checks Jepsen's bank workload: `transfer` moves money between accounts, and `read` returns all
+//! balances, as a map from account to balance or as a list.
 //!
-//! Transfers conserve the total, whatever their outcome, so two reads with different totals prove a
-//! violation by themselves. So does an account without a balance, and for `bank` a balance below 0,
-//! which Jepsen forbids unless its test allows it; `overdraft-bank` allows it. Two reads that list
-//! different accounts and add up to the same are no proof: an account may have been opened with
-//! nothing in it. They are valid if transfers explain the difference: one into each new account,
-//! and one out of each account that is gone.
+//! Transfers conserve the total whatever their outcome, so two reads with different totals prove a
+//! violation. So does an account without a balance. A negative balance violates `bank`, as it does
+//! in Jepsen by default; `overdraft-bank` allows it.
+//!
+//! Two reads with the same total but different accounts prove nothing, because an empty account may
+//! have been opened. They are valid if transfers explain the difference: one into each new account,
+//! and one out of each account that disappeared.
 
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,14 +44,14 @@ fn observes(act: &Act<'_>) -> bool {
     act.f == "read" && act.is_ok() && act.seen_id() != ValueId::NULL
 }
 
-/// What one read showed.
+/// Summary of the balances that one read returned.
 struct Balances {
-    /// In their order.
+    /// Account names, sorted.
     accounts: Vec<String>,
     total: i128,
     /// The first account without a balance.
     missing: Option<String>,
-    /// The first balance below 0, with its account.
+    /// The first negative balance, with its account.
     negative: Option<(String, i64)>,
 }
 
@@ -110,7 +111,7 @@ fn judge(object: &Object<'_>, allows_negative: bool) -> Ruling {
     doubt.map_or(Ok(None), Err)
 }
 
-/// The accounts that transfers may have emptied or opened.
+/// The accounts that transfers may have closed (sources) or opened (targets).
 #[derive(Default)]
 struct Transfers {
     sources: BTreeSet<String>,
@@ -139,12 +140,12 @@ impl Transfers {
     }
 }
 
-/// An account without the quotes and the colon that only some notations give it.
+/// Strips the quotes and the keyword colon that some formats add to an account name.
 fn account_name(text: &str) -> &str {
     text.trim_matches('"').trim_start_matches(':')
 }
 
-/// The JSON texts of the two accounts of `{from, to, amount}`; `None` for any other value.
+/// Returns the JSON text of `from` and `to` in `{from, to, amount}`, or `None` for any other value.
 pub(crate) fn transfer_accounts(json: &str) -> Option<[&str; 2]> {
     let fields: BTreeMap<String, &RawValue> = serde_json::from_str(json).ok()?;
     let field = |name: &str| {
@@ -183,7 +184,7 @@ fn changed(object: &Object<'_>, first: (&Act<'_>, i128), then: (&Act<'_>, i128))
     }
 }
 
-/// A map whose keys are not strings, as EDN's importer writes one.
+/// A map with non-string keys, as the EDN importer encodes it.
 #[derive(serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 struct OfEdn<'a> {
@@ -191,8 +192,8 @@ struct OfEdn<'a> {
     map: Vec<(&'a RawValue, &'a RawValue)>,
 }
 
-/// The account and its balance in a row like `["a",5]` or `{"account":"a","balance":5}`. Of two numbers
-/// nobody knows which is the balance.
+/// Parses a row like `["a",5]` or `{"account":"a","balance":5}` into account and balance. Returns
+/// `None` if both cells are numbers, since either could be the balance.
 fn row_of_table(json: &str) -> Option<(String, String)> {
     let cells: Vec<&RawValue> = match serde_json::from_str::<BTreeMap<String, &RawValue>>(json) {
         Ok(fields) => fields.into_values().collect(),
@@ -208,7 +209,7 @@ fn row_of_table(json: &str) -> Option<(String, String)> {
 }
 
 impl Balances {
-    /// `{"a":5}`, `{"map":[[0,5]]}`, `[5]` or rows of a table; `None` for anything else.
+    /// Parses `{"a":5}`, `{"map":[[0,5]]}`, `[5]` or table rows; returns `None` for anything else.
     fn of(json: &str) -> Option<Balances> {
         let pairs: Vec<(String, &RawValue)> = if let Ok(OfEdn { map }) = serde_json::from_str(json)
         {

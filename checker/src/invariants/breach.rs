@@ -1,51 +1,51 @@
-//! A violation: the few operations that prove it, and the words for a person.
+//! Describes an invariant violation: the few operations that prove it, and the text of the report.
 
 use crate::escape::visible;
 use crate::history::History;
 use crate::history::operation::Operation;
 use crate::seconds::digits_of;
 
-/// Longest value in a sentence, in characters.
+/// Maximum length of a value in an explanation, in characters.
 const VALUE_CHARS_MAX: usize = 40;
 
-/// What an object did that its model forbids.
+/// A violation of a model's invariant by one object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Breach {
-    /// What it did, after its name: `lost an element`.
+    /// Short phrase that follows the object's name, such as `lost an element`.
     pub(crate) what: &'static str,
-    /// Why that is certain: lower case, no full stop, hostile text escaped.
+    /// Why the violation is certain: lower case, no full stop, untrusted text escaped.
     pub(crate) sentence: String,
-    /// What the sentence takes for granted, one fact per line.
+    /// Assumptions and hints that accompany the explanation, one per line.
     pub(crate) because: Vec<String>,
-    /// The operations that prove it by themselves.
+    /// The operations that suffice to prove the violation.
     pub(crate) exhibits: Vec<Exhibit>,
-    /// The place of the operation that a picture marks, and the fewest words for it.
+    /// Index of the operation that diagrams highlight, and a short label for it.
     pub(crate) heart: (usize, String),
 }
 
-/// One operation of the proof.
+/// An operation that is part of the proof of a violation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Exhibit {
-    /// Its place in [`History::operations`].
+    /// Index into [`History::operations`].
     pub(crate) place: usize,
-    /// As JSON text, the part of what it saw that matters; `None` for all of it.
+    /// The relevant part of the operation's result as JSON text, or `None` to show all of it.
     pub(crate) seen: Option<String>,
-    /// The places of more additions to a counter that are shown with it as one sum.
+    /// Indices of further counter additions that are shown with this one as a single sum.
     pub(crate) more: Vec<usize>,
 }
 
 impl Exhibit {
-    /// An operation with all that it saw.
+    /// Creates a witness that shows the operation's full result.
     pub(super) fn whole(place: usize) -> Exhibit {
         Exhibit { place, seen: None, more: Vec::new() }
     }
 
-    /// A read of a list of which only these items matter.
+    /// Creates a witness for a list read that shows only `items`.
     pub(super) fn with_items(place: usize, items: &[String]) -> Exhibit {
         Exhibit { seen: Some(format!("[{}]", items.join(","))), ..Exhibit::whole(place) }
     }
 
-    /// Additions to a counter as one; `None` for none.
+    /// Merges counter additions into one witness. Returns `None` if `indices` is empty.
     pub(super) fn sum(mut places: Vec<usize>) -> Option<Exhibit> {
         let last = places.pop()?;
         Some(Exhibit { more: places, ..Exhibit::whole(last) })
@@ -53,7 +53,7 @@ impl Exhibit {
 }
 
 impl Breach {
-    /// When it was certain: the last of its operations had returned.
+    /// Returns the time at which the violation became certain: when its last witness completed.
     pub(crate) fn certain_ns(&self, history: &History) -> u64 {
         let ended_ns = |exhibit: &Exhibit| {
             let operation = &history.operations[exhibit.place];
@@ -63,14 +63,14 @@ impl Breach {
     }
 }
 
-/// How sentences name operations and their times.
+/// Formats the processes and times of operations for a violation's explanation.
 pub(super) struct Words<'a> {
     history: &'a History,
     digits: usize,
 }
 
 impl<'a> Words<'a> {
-    /// For sentences about these operations: their times are told apart.
+    /// Chooses enough decimal digits to distinguish the times of the operations at `indices`.
     pub(super) fn about(history: &'a History, places: &[usize]) -> Words<'a> {
         let operations = places.iter().map(|&place| &history.operations[place]);
         let times_ns: Vec<u64> = operations
@@ -80,17 +80,17 @@ impl<'a> Words<'a> {
         Words { history, digits: digits_of(&times_ns) }
     }
 
-    /// `process 3`.
+    /// Names the operation's process, such as `process 3`.
     pub(super) fn process(&self, place: usize) -> String {
         format!("process {}", self.history.process_name(self.operation(place).process))
     }
 
-    /// `1.203 s`: when it was invoked.
+    /// Formats the operation's invocation time, such as `1.203 s`.
     pub(super) fn began(&self, place: usize) -> String {
         self.history.moment(self.operation(place).invoked_ns, self.digits)
     }
 
-    /// `1.207 s`: when it returned.
+    /// Formats the operation's completion time, such as `1.207 s`.
     pub(super) fn ended(&self, place: usize) -> String {
         let returned_ns = self.operation(place).returned_ns();
         returned_ns.map_or_else(
@@ -99,7 +99,7 @@ impl<'a> Words<'a> {
         )
     }
 
-    /// `the read by process 3 (1.203 s to 1.207 s)`.
+    /// Describes a read, such as `the read by process 3 (1.203 s to 1.207 s)`.
     pub(super) fn reader(&self, place: usize) -> String {
         format!(
             "the read by {} ({} to {})",
@@ -114,12 +114,12 @@ impl<'a> Words<'a> {
     }
 }
 
-/// A value in a sentence.
+/// Escapes and truncates a value for use in an explanation.
 pub(super) fn shown(value: &impl ToString) -> String {
     visible(&value.to_string(), VALUE_CHARS_MAX)
 }
 
-/// `1 element`, `3 elements`.
+/// Formats a count with its noun, such as `1 element` or `3 elements`.
 pub(super) fn counted(count: usize, noun: &str) -> String {
     match count {
         1 => format!("1 {noun}"),

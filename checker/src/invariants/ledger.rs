@@ -1,9 +1,10 @@
-//! Accounts that nobody reads: `transfer` of `[account, amount]`, or of an amount where the account
-//! is the key. What is below 0 is taken out.
+//! Checks that accounts are never overdrawn, in a workload without reads. The argument of
+//! `transfer` is `[account, amount]`, or just the amount if the key is the account. A negative
+//! amount is a withdrawal.
 //!
-//! Accounts begin with nothing, and a store refuses what is not there. Money comes in as early as
-//! it can and goes out as late. So a history is linearizable exactly if at no moment more had been
-//! taken out for certain than may have been put in.
+//! Accounts start at 0, and the store must reject overdrafts. Deposits are linearized as early as
+//! possible and withdrawals as late as possible. A history is therefore linearizable exactly if the
+//! completed withdrawals never exceed the deposits that may have taken effect.
 
 use rustc_hash::FxHashMap;
 
@@ -22,7 +23,7 @@ pub(super) static RULE: Rule = Rule {
     repeated: None,
 };
 
-/// The account, if the transfer names one, and the amount.
+/// Returns the transfer's account (null if it names none) and amount.
 fn movement(act: &Act<'_>) -> Option<(Value, i64)> {
     match act.argument() {
         Value::Integer(amount) => Some((Value::Null, amount)),
@@ -43,7 +44,7 @@ fn judge(object: &Object<'_>) -> Ruling {
             steps.push((act.ended_ns, true, act.place, account, amount));
         }
     }
-    // At equal times money comes in first, as the two may have been open together.
+    // At equal times deposits come first, because the two operations may have overlapped.
     steps.light_sort_by_key(|&(time_ns, takes, place, ..)| (time_ns, takes, place));
     let mut accounts: FxHashMap<Value, (i128, Vec<usize>)> = FxHashMap::default();
     for (_, _, place, account, amount) in steps {
@@ -57,7 +58,7 @@ fn judge(object: &Object<'_>) -> Ruling {
     Ok(None)
 }
 
-/// The last of `places` took more than the `rest`.
+/// Builds the violation for the last operation in `indices`, which withdrew more than `balance`.
 fn overdrawn(object: &Object<'_>, account: &Value, rest: i128, places: &[usize]) -> Breach {
     let words = Words::about(object.history, places);
     let last = places[places.len() - 1];

@@ -1,18 +1,17 @@
-//! Locks that one client holds at a time: `acquire` and `release`.
+//! Checks mutual exclusion for locks with the operations `acquire` and `release`.
 //!
-//! A client certainly holds a lock from the return of its `acquire` until it begins its next
-//! operation on it, whatever became of that. Two such times of different clients must not overlap.
-//! For locks that never run out this is exactly linearizability, as every hold may shrink to its
-//! certain part. A client that does nothing more may have ended, and many stores then free its lock:
-//! its last `acquire` accuses nobody.
+//! A client certainly holds a lock from the completion of its `acquire` until it invokes its next
+//! operation on that lock, whatever the outcome. Two such intervals of different clients must not
+//! overlap. For locks that never expire this is exactly linearizability, since every hold can
+//! shrink to its certain part. A client's final `acquire` is ignored: the client may have exited,
+//! and many stores then free its lock. An indeterminate `acquire` is ignored too, since it may
+//! never have taken effect.
 //!
-//! **Without a header** nobody knows whether the lock runs out. Then only a `release` that succeeded
-//! proves that the client held it until then.
+//! **Without a header** it is unknown whether the lock expires, so only a successful `release`
+//! proves that the client still held it.
 //!
-//! **Leases.** Where the header says after how long a lock runs out ([`LEASE_MS`]), a hold ends so
-//! long after its `acquire` began, at the latest. Nobody but the store knows when it was granted.
-//!
-//! An acquisition of unknown outcome may never have happened, so it accuses nobody.
+//! **Leases.** If the header gives a lease duration ([`LEASE_MS`]), a hold ends at most that long
+//! after the invocation of its `acquire`, because only the store knows when the lease was granted.
 
 use std::collections::BTreeMap;
 
@@ -34,14 +33,14 @@ pub(super) static RULE: Rule = Rule {
 
 const NS_PER_MS: i64 = 1_000_000;
 
-/// A time during which a client certainly holds the lock.
+/// An interval during which a client certainly holds the lock.
 #[derive(Clone, Copy)]
 struct Hold {
     from_ns: i64,
     until_ns: i64,
-    /// The place of its `acquire`.
+    /// Index of the `acquire` that started the hold.
     acquired: usize,
-    /// The place of the operation that ended it.
+    /// Index of the operation that ended the hold.
     left: usize,
 }
 
@@ -62,7 +61,7 @@ fn judge(object: &Object<'_>) -> Ruling {
 
 fn holds(object: &Object<'_>) -> Vec<Hold> {
     let lease_ns = lease_ms(object.history).map(|ms| ms.saturating_mul(NS_PER_MS));
-    // A header that says when locks run out also says that they are kept until then.
+    // A lease duration in the header implies that locks are kept until they expire.
     let keeps_locks = object.history.is_recorded() || lease_ns.is_some();
     let mut by_process: BTreeMap<u64, Vec<Act<'_>>> = BTreeMap::new();
     for act in object.with_failed() {
@@ -78,7 +77,7 @@ fn holds(object: &Object<'_>) -> Vec<Hold> {
             }
             let runs_out_ns = lease_ns.map_or(i64::MAX, |lease| act.began_ns.saturating_add(lease));
             let until_ns = next.began_ns.min(runs_out_ns);
-            // It may have run out before anybody heard that it was granted.
+            // The lease may have expired before the client learned that it was granted.
             if act.ended_ns < until_ns {
                 let (acquired, left) = (act.place, next.place);
                 holds.push(Hold { from_ns: act.ended_ns, until_ns, acquired, left });

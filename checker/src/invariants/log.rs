@@ -1,7 +1,7 @@
-//! Logs whose messages have offsets, as in Kafka: `send` appends a message, `poll` reads on from the
-//! consumer's position, and `txn` does both atomically.
+//! Checks Kafka-style logs, whose messages have offsets: `send` appends a message, `poll` reads
+//! from the consumer's position, and `txn` does both atomically.
 //!
-//! | broken if | Jepsen calls it | module |
+//! | violated if | Jepsen's name | module |
 //! |---|---|---|
 //! | a poll shows a message whose send failed, or that nobody sent | `G1a` | [`messages`] |
 //! | one offset has two messages, or one message two offsets | `inconsistent-offsets`, `duplicate` | [`messages`] |
@@ -12,8 +12,8 @@
 //! | an acknowledged message between two that were polled is never polled | `lost-write` | [`losses`] |
 //! | an acknowledged message is still missing after a final read from the beginning | `unseen` | [`losses`] |
 //!
-//! A log may show a message late. So without a final read, the newest messages that nobody polled
-//! are counted, and are not called lost.
+//! A log may deliver messages late. Without a final read, the newest unpolled messages are
+//! therefore counted but not reported as lost.
 
 mod calls;
 mod consumers;
@@ -29,7 +29,8 @@ use super::object::Object;
 use super::{Breach, Exhibit, Rule, Ruling};
 use crate::history::History;
 
-/// The flag of an `assign` that reads from the first message: `seek-to-beginning?`.
+/// Normalised name of `seek-to-beginning?`, the flag of an `assign` that starts at the first
+/// message.
 pub(crate) const SEEK_TO_BEGINNING: &str = "seektobeginning";
 
 pub(super) static RULE: Rule = Rule {
@@ -55,16 +56,16 @@ fn judge(object: &Object<'_>) -> Ruling {
     }
 }
 
-/// How many acknowledged messages of a log no poll showed.
+/// Counts the acknowledged messages that no poll returned.
 pub(crate) fn unpolled_messages(history: &History, places: &[u32]) -> usize {
     let Ok(calls) = Calls::parse(&Object { history, places }) else { return 0 };
     Messages::index(&calls).map_or(0, |messages| losses::unpolled(&calls, &messages).len())
 }
 
-/// The result of one check, or the violation that it found.
+/// The output of one log check, or the violation that it found.
 type Checked<T> = Result<T, Box<Breach>>;
 
-/// A violation that these operations prove. A picture marks the last one with `label`.
+/// Builds a violation with `operations` as its witnesses. Diagrams mark the last one with `label`.
 fn breach(
     history: &History,
     what: &'static str,

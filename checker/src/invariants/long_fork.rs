@@ -1,13 +1,13 @@
-//! Each key is written once, by a transaction of its own, and reads see groups of keys.
+//! Detects long forks. Each key is written once, in its own transaction, and each read covers a
+//! group of keys (a set, in any order).
 //!
-//! Under snapshot isolation all reads of a group can be put in a row in which each sees what the
-//! one before it saw, and maybe more. Two reads of which each sees a write that the other lacks are
-//! a long fork. Sorted by how much they saw, every read must include the one before it, so O(r log
-//! r) comparisons find a fork if there is one. A group is a set of keys, in whatever order they
-//! were read.
+//! Under snapshot isolation, the reads of a group can be ordered so that each sees all writes that
+//! the previous one saw. Two reads that each see a write which the other misses are a long fork.
+//! Once sorted by the number of writes seen, every read must include its predecessor, so O(r log r)
+//! comparisons find a fork if there is one.
 //!
-//! A key that may have been written twice says nothing about the order, and neither does a value
-//! that nobody wrote.
+//! A key that may have been written twice, or a value that was never written, reveals nothing about
+//! the order and makes the verdict unknown.
 
 use std::collections::BTreeMap;
 
@@ -27,19 +27,19 @@ pub(super) static RULE: Rule = Rule {
     repeated: None,
 };
 
-/// One step of a transaction: `["r", key, value]`.
+/// One read or write within a transaction, such as `["r", key, value]`.
 struct Step<'a> {
     reads: bool,
-    /// As JSON text, like the value.
+    /// JSON text, as is `value`.
     key: &'a str,
     value: &'a str,
 }
 
-/// The steps of a transaction; `None` if it is not a list of them.
+/// Parses a transaction, or returns `None` if it is not a list of micro-operations.
 fn steps<'a>(json: &'a str) -> Option<Vec<Step<'a>>> {
     let steps: Vec<(&RawValue, &RawValue, &RawValue)> = serde_json::from_str(json).ok()?;
     let step = |(f, key, value): (&RawValue, &'a RawValue, &'a RawValue)| {
-        // A keyword of EDN keeps its colon.
+        // EDN keywords keep their colon.
         let reads = match f.get() {
             r#""r""# | r#"":r""# | r#""read""# => true,
             r#""w""# | r#"":w""# | r#""write""# => false,
@@ -51,7 +51,7 @@ fn steps<'a>(json: &'a str) -> Option<Vec<Step<'a>>> {
     steps.into_iter().map(step).collect()
 }
 
-/// Whether a transaction reads a group or writes one key; `None` if it does neither.
+/// Returns `Some(true)` for a group read, `Some(false)` for a single write, and `None` otherwise.
 fn is_read(act: &Act<'_>) -> Option<bool> {
     if act.f == "read" {
         return Some(true);
@@ -65,15 +65,15 @@ fn is_read(act: &Act<'_>) -> Option<bool> {
     }
 }
 
-/// The one write of a key.
+/// The only write to a key.
 struct Write {
     place: usize,
     line: u64,
     value: String,
 }
 
-/// What was read, each different view once: the keys of the group and those seen written, both
-/// sorted, and the first read of it to return.
+/// Maps each distinct view to the earliest-completing read that returned it. A view is the group's
+/// sorted keys, the number of writes seen, and the sorted keys of those writes.
 type Views<'a> = BTreeMap<(Vec<String>, usize, Vec<String>), Act<'a>>;
 
 fn judge(object: &Object<'_>) -> Ruling {
@@ -141,14 +141,15 @@ fn view(
     Ok((keys, seen.len(), seen))
 }
 
-/// Two reads that each saw a key which the other did not.
+/// Two reads that each saw a write which the other missed.
 struct Fork<'a> {
     reads: [Act<'a>; 2],
-    /// What only each of them saw.
+    /// For each read, a key whose write only that read saw.
     only: [&'a str; 2],
 }
 
-/// The fork that was certain first. Views of a group stand together, by how much they saw.
+/// Returns the long fork that became certain first. The views of a group are adjacent in the map,
+/// sorted by the number of writes seen.
 fn fork<'a>(views: &'a Views<'a>) -> Option<Fork<'a>> {
     let neighbours = views.iter().zip(views.iter().skip(1));
     let forks = neighbours.filter(|((one, _), (other, _))| one.0 == other.0).filter_map(

@@ -1,32 +1,32 @@
-//! Rules that need no order of operations: what went into a queue came out, no id was given twice,
-//! a bank's money stays the same.
+//! Checks invariants that need no search for an order of operations, such as "every enqueued
+//! element is dequeued", "no id is issued twice" and "a bank's total is constant".
 //!
-//! | model | broken if |
+//! | model | violated if |
 //! |---|---|
-//! | `unordered-queue` | an element came out more often than it went in, or a complete drain missed one ([`queue`]) |
-//! | `total-queue` | an element that went in never came out, or one came out that never went in ([`queue`]) |
-//! | `ordered-queue` | the same, or a newer element came out before an older one |
-//! | `unique-ids` | an id was given twice ([`unique_ids`]) |
-//! | `tolerant-set` | a final read lacks an acknowledged element, or holds one that was never added ([`tolerant_set`]) |
+//! | `unordered-queue` | an element was dequeued more often than enqueued, or a complete drain missed one ([`queue`]) |
+//! | `total-queue` | an enqueued element was never dequeued, or a dequeued one never enqueued ([`queue`]) |
+//! | `ordered-queue` | as `unordered-queue`, or a newer element was dequeued before an older one |
+//! | `unique-ids` | an id was issued twice ([`unique_ids`]) |
+//! | `tolerant-set` | a final read lacks an acknowledged element, or contains one that was never added ([`tolerant_set`]) |
 //! | `long-fork` | two reads of the same keys saw two writes in different orders ([`long_fork`]) |
-//! | `lock` | two clients held it at once ([`lock`]) |
-//! | `owner-lock`, `reentrant-lock`, `fenced-lock`, `reentrant-fenced-lock` | two clients held it at once, or one released what it did not hold ([`owned_lock`]) |
-//! | `semaphore-2` | more clients held a permit than there are ([`semaphore`]) |
+//! | `lock` | two clients held the lock at once ([`lock`]) |
+//! | `owner-lock`, `reentrant-lock`, `fenced-lock`, `reentrant-fenced-lock` | two clients held the lock at once, or a client released it without holding it ([`owned_lock`]) |
+//! | `semaphore-2` | more permits were held than exist ([`semaphore`]) |
 //! | `tolerant-counter` | a final read is not a sum of the additions ([`tolerant_counter`]) |
-//! | `set-full` | as `tolerant-set`, and an element that was seen is lost ([`tolerant_set`]) |
-//! | `ledger` | more was taken out of an account than was put in ([`ledger`]) |
-//! | `upsert` | a read shows two records where one was to be made ([`upsert`]) |
-//! | `log` | a message was shown twice, out of order or at another offset, was lost, or was read before its commit ([`log`]) |
-//! | `bank`, `overdraft-bank` | the total changed, or a balance is missing or below 0 ([`bank`]) |
+//! | `set-full` | as `tolerant-set`, or an element that was read is later lost ([`tolerant_set`]) |
+//! | `ledger` | more was withdrawn from an account than was deposited ([`ledger`]) |
+//! | `upsert` | a read returns two records where only one was to be created ([`upsert`]) |
+//! | `log` | a message was duplicated, reordered, seen at another offset, lost, or read before its commit ([`log`]) |
+//! | `bank`, `overdraft-bank` | the total changed, or a balance is missing or negative ([`bank`]) |
 //!
-//! These are the promises of Jepsen's own workloads. They are weaker than linearizability, so
-//! [`linearizability`](crate::linearizability) does not judge them and its words are not used for
-//! them. A rule is a pure function of one object's operations, in time O(n log n), and it names a
-//! few operations that prove a violation by themselves. Each key is one object.
+//! These are the guarantees that Jepsen's own workloads check. They are weaker than
+//! linearizability, so [`linearizability`](crate::linearizability) does not check them and reports
+//! avoid its terms. Each key is one object. An invariant is a pure O(n log n) function of one
+//! object's operations, and returns a few operations that suffice to prove a violation.
 //!
-//! An operation of unknown outcome may have happened at any time after its invocation, or never; a
-//! failed one did not happen. What a rule does not know makes its object unknown, and every object
-//! if it names no key.
+//! An indeterminate operation may have taken effect at any time after its invocation, or never; a
+//! failed one had no effect. An operation that the model does not support makes the verdict unknown
+//! for its object, or for every object if it has no key.
 
 mod bank;
 mod breach;
@@ -61,11 +61,11 @@ use crate::model::ModelChoice;
 #[doc(hidden)]
 pub use crate::linearizability::general::invariant::check;
 
-/// What a rule says of an object: nothing, a violation, or why nobody can tell (lower case, without
-/// a full stop).
+/// The violation found in an object, if any, or `Err` with the reason why the verdict is unknown
+/// (lower case, no full stop).
 type Ruling = Result<Option<Breach>, String>;
 
-/// The first violation among these rulings; without one, the first doubt.
+/// Returns the first violation among `results`, or else the first unknown verdict.
 fn first_breach(rulings: impl Iterator<Item = Ruling>) -> Ruling {
     let mut result = Ok(None);
     for ruling in rulings {
@@ -78,23 +78,23 @@ fn first_breach(rulings: impl Iterator<Item = Ruling>) -> Ruling {
     result
 }
 
-/// The rule of one model.
+/// The invariant that one model enforces, with its wording for reports.
 pub(crate) struct Rule {
-    /// What its objects can do.
+    /// Operation functions (`f`) that the model supports.
     functions: &'static [&'static str],
     judge: fn(&Object<'_>, ModelChoice) -> Ruling,
-    /// Whether an operation saw something that the rule could have forbidden.
+    /// Returns whether an operation's result could have violated the invariant.
     observes: fn(&Act<'_>) -> bool,
-    /// What an object did that keeps the rule. It follows the object's name.
+    /// Report text that follows the object's name when the invariant holds.
     pub(crate) kept: &'static str,
-    /// What did not happen where no operation observes anything.
+    /// Report text for a vacuous history, in which no operation tests the invariant.
     pub(crate) unseen: &'static str,
-    /// How many elements came out too often, where the model allows that.
+    /// Counts duplicate deliveries, for models that allow them.
     repeated: Option<fn(&Object<'_>) -> usize>,
 }
 
 impl Rule {
-    /// The rule of a model; `None` for one whose objects need an order.
+    /// Returns the invariant of a model, or `None` if the model needs a linearizability search.
     pub(crate) fn of(choice: ModelChoice) -> Option<&'static Rule> {
         match choice {
             ModelChoice::UnorderedQueue => Some(&queue::UNORDERED),
@@ -127,18 +127,19 @@ impl Rule {
         }
     }
 
-    /// Whether an operation of these saw something that the rule could have forbidden. Without one,
-    /// a kept rule proves nothing.
+    /// Returns whether any of these operations could have violated the invariant. If none could,
+    /// the check is vacuous.
     pub(crate) fn is_observed(&self, history: &History, places: &[u32]) -> bool {
         Object { history, places }.acts().any(|act| (self.observes)(&act))
     }
 
-    /// How many elements came out too often, which the model allows and a person wants to know.
+    /// Counts the elements that were dequeued too often, which the model allows but reports
+    /// mention.
     pub(crate) fn repeated(&self, history: &History, places: &[u32]) -> usize {
         self.repeated.map_or(0, |repeated| repeated(&Object { history, places }))
     }
 
-    /// Whether its objects can do all that happened or may have happened.
+    /// Returns whether the model supports every operation of `history` that did not fail.
     pub(crate) fn knows(&self, history: &History) -> bool {
         !history.operations.iter().any(|operation| self.is_foreign(history, operation))
     }
@@ -159,7 +160,7 @@ impl Rule {
 }
 
 impl ModelChoice {
-    /// Whether its objects need no order of operations, so that linearizability is not asked.
+    /// Returns whether the model is checked by an invariant instead of a linearizability search.
     pub fn is_invariant(self) -> bool {
         Rule::of(self).is_some()
     }

@@ -1,11 +1,11 @@
-//! The numbers that additions to a counter return.
+//! Checks the values that additions to a counter return.
 //!
-//! They are the old or the new values, one of them throughout. Either lies between what was
-//! certainly added before and what may have been added by then ([`bounds`]). Where every addition
-//! makes the counter larger, either grows from one addition to the next. So no two of them get one
-//! number, and none gets a smaller one than another that had returned before it began.
+//! Additions must all return the old value or all return the new value. Either lies between the sum
+//! that was certainly added before and the sum that may have been added by then ([`bounds`]). If
+//! every addition is positive, the values also increase strictly: no two additions return the same
+//! value, and none returns less than an addition that completed before its invocation.
 //!
-//! These are necessary conditions. The search knows the others.
+//! These conditions are necessary but not sufficient; the linearizability search checks the rest.
 
 use rustc_hash::FxHashMap;
 
@@ -20,19 +20,21 @@ use crate::sorting::LightSort as _;
 
 mod bounds;
 
-/// An addition that happened or may have happened.
+/// An addition to a counter that succeeded or is indeterminate.
 #[derive(Clone, Copy)]
 pub(super) struct Addition<'a> {
     pub(super) act: Act<'a>,
     pub(super) amount: i64,
-    /// The number that it returned.
+    /// The integer recorded in the completion.
     said: Option<i64>,
-    /// The same, unless it is a recorder's echo of the argument.
+    /// Like `raw_result`, but `None` if the recorder only echoed the argument.
     pub(super) returned: Option<i64>,
 }
 
+/// Parses the object's additions that did not fail.
+///
 /// # Errors
-/// The reason why the object cannot be judged: an amount is not an integer.
+/// Returns the reason for an unknown verdict if an amount is not an integer.
 pub(super) fn additions<'a>(object: &Object<'a>) -> Result<Vec<Addition<'a>>, String> {
     let operations = object.places.iter().map(|&place| &object.history.operations[place as usize]);
     let echoes = Echoes::among(object.history, operations);
@@ -46,15 +48,15 @@ pub(super) fn additions<'a>(object: &Object<'a>) -> Result<Vec<Addition<'a>>, St
     object.acts().filter(|act| act.f != "read").map(of).collect()
 }
 
-/// One or two additions of this object whose numbers no counter gives.
+/// Finds one or two additions of an object whose results no counter could have returned.
 pub(crate) fn contradiction(history: &History, places: &[u32]) -> Option<Breach> {
     let object = Object { history, places };
     of_additions(&object, &additions(&object).ok()?)
 }
 
-/// Whether the numbers that additions return may be something else than the counter's: how many
-/// rows changed, or a revision of the store's. Then they are all the same, or none of them can be
-/// the counter's.
+/// Returns whether the results of additions may be something other than the counter's value, such
+/// as a row count or a store revision. That is assumed if they are all equal, or if none is a
+/// possible value of the counter.
 pub(crate) fn may_be_foreign(history: &History) -> bool {
     let by_key = ByKey::of(history);
     let (mut first, mut are_same, mut fits) = (None, true, false);
@@ -154,8 +156,8 @@ fn went_back(object: &Object<'_>, first: (i64, usize), second: (i64, usize)) -> 
     }
 }
 
-/// The number of the first cannot be the new value, that of the second not the old one. It may be
-/// one addition.
+/// Builds the violation for two additions, possibly the same one: the result of `new` cannot be the
+/// new value, and the result of `old` cannot be the old value.
 fn out_of_bounds(
     object: &Object<'_>,
     additions: &[Addition<'_>],

@@ -1,4 +1,5 @@
-//! One object as a rule sees it: what happened to it or may have happened, and when.
+//! Gives invariant checks a view of one object's operations, each with the interval in which it may
+//! have taken effect.
 
 use std::borrow::Cow;
 
@@ -9,42 +10,42 @@ use crate::history::operation::{Operation, Outcome};
 use crate::history::values::ValueId;
 use crate::model::Value;
 
-/// Longest name of a function in a reason, in characters.
+/// Maximum length of a function name in a message, in characters.
 const FUNCTION_CHARS_MAX: usize = 40;
 
-/// The operations of one object.
+/// The operations on one object (one key) of a history.
 pub(crate) struct Object<'a> {
     pub(crate) history: &'a History,
-    /// Their places in [`History::operations`].
+    /// Indices into [`History::operations`].
     pub(crate) places: &'a [u32],
 }
 
-/// An operation that happened or may have happened.
+/// An operation with the interval in which it may have taken effect.
 #[derive(Clone, Copy)]
 pub(super) struct Act<'a> {
     history: &'a History,
     operation: &'a Operation,
     pub(super) place: usize,
-    /// What it does: `enqueue`.
+    /// The operation's function, such as `enqueue`.
     pub(super) f: &'a str,
-    /// It took effect at this moment or later.
+    /// Earliest time at which the operation can have taken effect.
     pub(super) began_ns: i64,
-    /// It took effect at this moment or earlier; the end of time for an unknown outcome.
+    /// Latest time at which the operation can have taken effect; `i64::MAX` if it is indeterminate.
     pub(super) ended_ns: i64,
 }
 
 impl<'a> Object<'a> {
-    /// Everything but definite failures, in the order of the invocations' lines.
+    /// Returns the successful and indeterminate operations, in the order of their invocation lines.
     pub(super) fn acts(&self) -> impl Iterator<Item = Act<'a>> {
         self.all().filter(|act| act.operation.outcome != Outcome::Fail)
     }
 
-    /// Everything, definite failures too.
+    /// Returns all operations, including definite failures.
     pub(super) fn with_failed(&self) -> impl Iterator<Item = Act<'a>> {
         self.all()
     }
 
-    /// The first `f` of this value that was refused.
+    /// Returns the first failed operation with function `f` and argument `value`.
     pub(super) fn refused(&self, f: &str, value: &Value) -> Option<Act<'a>> {
         self.all().find(|act| {
             act.operation.outcome == Outcome::Fail && act.f == f && act.argument() == *value
@@ -67,8 +68,8 @@ impl<'a> Object<'a> {
         })
     }
 
-    /// The successful reads that must be complete, each with the words that say so in a sentence:
-    /// the last one, and those that are marked `final?`.
+    /// Returns the successful reads that must be complete: the last one, and those marked `final?`.
+    /// Each comes with a clause that describes it in an explanation.
     pub(super) fn final_reads(&self) -> Vec<(Act<'a>, &'static str)> {
         let reads = || self.acts().filter(|act| act.f == "read" && act.is_ok());
         let Some(last) = reads().max_by_key(|read| (read.ended_ns, read.seen_line())) else {
@@ -87,64 +88,61 @@ impl<'a> Act<'a> {
         self.operation.outcome == Outcome::Ok
     }
 
-    /// Whether it certainly did not happen.
+    /// Returns whether the operation definitely had no effect.
     pub(super) fn is_failed(&self) -> bool {
         self.operation.outcome == Outcome::Fail
     }
 
-    /// The error that it ended with.
+    /// Returns the kind of error in the completion, if any.
     pub(super) fn error(&self) -> Option<&'a str> {
         self.history.error_kind(self.operation)
     }
 
-    /// Who asked for it.
     pub(super) fn process(&self) -> u64 {
         self.operation.process
     }
 
-    /// What it was invoked with.
     pub(super) fn argument(&self) -> Value {
         Value::of(self.history, self.operation.argument)
     }
 
-    /// [`argument`](Act::argument) as JSON text.
+    /// Returns [`argument`](TimedOperation::argument) as JSON text.
     pub(super) fn argument_json(&self) -> Cow<'a, str> {
         self.history.value(self.operation.argument)
     }
 
-    /// The number of what it saw; [`ValueId::NULL`] if it saw nothing.
+    /// Returns the id of the observed value, or [`ValueId::NULL`] if there is none.
     pub(super) fn seen_id(&self) -> ValueId {
         self.operation.observed().unwrap_or(ValueId::NULL)
     }
 
-    /// What it saw; null if it saw nothing.
+    /// Returns the observed value, or null if there is none.
     pub(super) fn seen(&self) -> Value {
         Value::of(self.history, self.seen_id())
     }
 
-    /// [`seen`](Act::seen) as JSON text.
+    /// Returns [`result`](TimedOperation::result) as JSON text.
     pub(super) fn seen_json(&self) -> Cow<'a, str> {
         self.history.value(self.seen_id())
     }
 
-    /// Whether it has a field like Jepsen's `final?` that is true. `name` has lower-case letters
-    /// only, and only the letters of a field's name count.
+    /// Returns whether a flag field such as Jepsen's `final?` is true. Field names are compared by
+    /// their letters only, ignoring case, so `name` must consist of lower-case letters.
     pub(super) fn has_flag(&self, name: &str) -> bool {
         has_flag(self.history, self.operation, name)
     }
 
-    /// The line of its invocation.
     pub(super) fn invoked_line(&self) -> u64 {
         self.operation.invoke_line()
     }
 
-    /// The line that says what it saw.
+    /// Returns the line of the completion, or of the invocation if there is no completion.
     pub(super) fn seen_line(&self) -> u64 {
         self.operation.complete_line().unwrap_or(self.operation.invoke_line())
     }
 
-    /// The reason why an object with this operation is not judged: its value is not one that the
-    /// model knows.
+    /// Returns the reason for an unknown verdict when the model cannot interpret this operation's
+    /// value.
     pub(super) fn doubt(&self) -> String {
         format!(
             "`{}` on line {} has a value that this model cannot interpret",
@@ -154,18 +152,18 @@ impl<'a> Act<'a> {
     }
 }
 
-/// See [`Act::has_flag`].
+/// Returns whether the operation's flag field `name` is true; see [`TimedOperation::has_flag`].
 pub(crate) fn has_flag(history: &History, operation: &Operation, name: &str) -> bool {
     let is_named = |field: &str| {
         let letters = field.bytes().filter(u8::is_ascii_alphabetic);
         letters.map(|letter| letter.to_ascii_lowercase()).eq(name.bytes())
     };
-    // A table has no booleans.
+    // Tabular formats have no booleans, so `1` and the string `true` count too.
     let is_true = |json: &str| json == "1" || json.trim_matches('"').eq_ignore_ascii_case("true");
     history.extra_fields(operation).any(|(field, json)| is_named(field) && is_true(json))
 }
 
-/// The reason why an object with this operation is not judged: the model does not have it.
+/// Returns the reason for an unknown verdict when the model does not support this operation.
 pub(crate) fn foreign(history: &History, operation: &Operation) -> String {
     let f = visible(history.function(operation), FUNCTION_CHARS_MAX);
     format!("`{f}` on line {} is not an operation of this model", operation.invoke_line())

@@ -1,16 +1,16 @@
-//! Locks that belong to the client which acquired them: `acquire` and `release`.
+//! Checks locks that only their owner may release. The operations are `acquire` and `release`.
 //!
-//! A client holds such a lock for certain from the return of its `acquire` until it begins the
-//! `release` that frees it. Each such time may shrink to this part, so a history without unknown
-//! outcomes is linearizable exactly if no two of them overlap and nobody releases what it does not
-//! hold. A lock that may be acquired again is free after as many releases.
+//! A client certainly holds such a lock from the completion of its `acquire` until it invokes the
+//! `release` that frees it. Every hold can shrink to this interval, so a history without
+//! indeterminate operations is linearizable exactly if no two holds overlap and no client releases
+//! a lock that it does not hold. A reentrant lock is free after as many releases as acquisitions.
 //!
-//! **Unknown outcomes.** A client that went on under another number may release the lock of its old
-//! one. So an operation of unknown outcome ends what is certain, and while one is open a release
-//! without an `acquire` accuses nobody.
+//! **Indeterminate operations.** A client that continues under a new process number may release a
+//! lock acquired under its old one. So an indeterminate operation ends the certain hold, and after
+//! its invocation a `release` without an `acquire` is not a violation.
 //!
-//! **Fencing tokens.** The numbers that `acquire` returns grow from one holder to the next. The
-//! order of the holders is certain, since their times do not overlap.
+//! **Fencing tokens.** The tokens that `acquire` returns must increase from one holder to the next.
+//! The order of the holders is certain, since their holds do not overlap.
 
 use std::collections::BTreeMap;
 
@@ -43,34 +43,35 @@ const fn rule(judge: fn(&Object<'_>, crate::model::ModelChoice) -> Ruling) -> Ru
     }
 }
 
-/// What such a lock allows.
+/// The features of an owned lock.
 #[derive(Clone, Copy)]
 struct Kind {
-    /// Whether its owner may acquire it again.
+    /// Whether the owner may acquire the lock again while holding it.
     again: bool,
-    /// Whether each holder gets a larger number.
+    /// Whether each new holder gets a larger fencing token.
     fenced: bool,
 }
 
-/// A time during which a client certainly holds the lock.
+/// An interval during which a client certainly holds the lock.
 struct Hold {
     from_ns: i64,
     until_ns: i64,
-    /// The places of its `acquire`s, the first one first.
+    /// Indices of the hold's `acquire` operations, in order.
     acquired: Vec<usize>,
-    /// The place of the operation that ended it, if one did.
+    /// Index of the operation that ended the hold, if any.
     left: Option<usize>,
 }
 
-/// What all clients did.
+/// The holds and misuses of a lock, collected over all clients.
 #[derive(Default)]
 struct Record {
     holds: Vec<Hold>,
-    /// Places of an `acquire` by a client that held the lock, with the one before.
+    /// Indices of the first two `acquire` operations by which a client re-entered a non-reentrant
+    /// lock.
     twice: Option<(usize, usize)>,
-    /// Releases by clients that did not hold it: the place, and when each had ended.
+    /// Index and completion time of each `release` by a client that did not hold the lock.
     unheld: Vec<(usize, i64)>,
-    /// When the first operation of unknown outcome began.
+    /// Invocation time of the earliest indeterminate operation.
     first_unknown_ns: Option<i64>,
 }
 
@@ -119,7 +120,7 @@ impl Record {
         record
     }
 
-    /// What one client did, in its order.
+    /// Records the operations of one client, given in invocation order.
     fn take(&mut self, acts: &[Act<'_>], kind: Kind) {
         let mut held: Option<Hold> = None;
         let mut depth = 0_usize;
@@ -161,7 +162,7 @@ impl Hold {
     }
 }
 
-/// The first holder whose number is not above all before.
+/// Finds the first holder whose fencing token is not greater than all earlier tokens.
 fn older_number(object: &Object<'_>, holds: &[Hold]) -> Option<Breach> {
     let numbers = |hold: &Hold| {
         let of = |&place: &usize| Some((number(object.history, place)?, place));
@@ -182,7 +183,7 @@ fn older_number(object: &Object<'_>, holds: &[Hold]) -> Option<Breach> {
     None
 }
 
-/// The number that an `acquire` returned: by itself, or as a field of a map.
+/// Returns the fencing token that an `acquire` returned, as a bare integer or as a field of a map.
 fn number(history: &History, place: usize) -> Option<i64> {
     const FIELDS: [&str; 4] = ["fence", "token", "fencing-token", "fencing_token"];
     let operation = &history.operations[place];
@@ -198,8 +199,8 @@ fn number(history: &History, place: usize) -> Option<i64> {
     }
 }
 
-/// Whether the acquisitions of a history return numbers as a fenced lock does: each one, and not
-/// all the same, unless a field says that they are tokens.
+/// Returns whether the results of `acquire` look like fencing tokens: every successful one returns
+/// a number, and the numbers differ or come from a token field.
 pub(crate) fn gives_numbers(history: &History) -> bool {
     let is_acquired = |operation: &Operation| {
         operation.outcome == Outcome::Ok && history.function(operation) == "acquire"
@@ -216,7 +217,7 @@ pub(crate) fn gives_numbers(history: &History) -> bool {
     })
 }
 
-/// Whether a lock of such a history gave an older number to somebody who asked for it later.
+/// Returns whether a later `acquire` got a fencing token no greater than an earlier one's.
 pub(crate) fn gives_older_number(history: &History) -> bool {
     let by_key = ByKey::of(history);
     gives_numbers(history)
@@ -241,11 +242,12 @@ pub(crate) fn gives_older_number(history: &History) -> bool {
 
 fn held_by_two(object: &Object<'_>, first: &Hold, second: &Hold) -> Breach {
     let (one, other) = (first.acquired[0], second.acquired[0]);
-    // A client that acquired it again has to release it as often.
+    // A reentrant holder must release the lock as often as it acquired it.
     let of = |hold: &Hold| hold.acquired.iter().copied().chain(hold.left).collect::<Vec<usize>>();
     let places: Vec<usize> = match (first.acquired.len(), second.acquired.len()) {
         (1, 1) => [of(first), of(second)].concat(),
-        // The releases in between say when it was free, so without its end nothing is said of it.
+        // A reentrant hold's end only makes sense with its inner releases, so show just the first
+        // acquisitions.
         _ => vec![one, other],
     };
     let words = Words::about(object.history, &places);
@@ -298,7 +300,8 @@ fn released_unheld(object: &Object<'_>, place: usize) -> Breach {
     }
 }
 
-/// `left` ended the hold with the higher number.
+/// `higher` and `older` are `(token, index)` pairs; `end_index` ended the hold with the higher
+/// token.
 fn number_went_back(
     object: &Object<'_>,
     higher: (i64, usize),

@@ -1,12 +1,12 @@
-//! Permits that clients `acquire` and `release`; anybody may release one.
+//! Checks a counting semaphore: clients `acquire` permits, and any client may `release` one.
 //!
-//! Permits are taken as late as they can be and given back as early. So a history is linearizable
-//! exactly if at no moment more acquisitions have returned than there are permits and releases that
-//! have begun. An acquisition of unknown outcome may never have happened, a release of unknown
-//! outcome at once.
+//! Acquisitions are linearized as late as possible and releases as early as possible. A history is
+//! therefore linearizable exactly if the completed acquisitions never exceed the permits plus the
+//! invoked releases. An indeterminate acquisition is assumed never to take effect, and an
+//! indeterminate release to take effect at once.
 //!
-//! Without a number of permits, a history in which two clients hold one at once can be right or
-//! wrong: the answer names the smallest number that makes it right.
+//! If the capacity is not given and two permits are held at once, the verdict is unknown, and the
+//! message names the smallest capacity that makes the history valid.
 
 use super::breach::Words;
 use super::object::{Act, Object};
@@ -25,10 +25,10 @@ pub(super) static RULE: Rule = Rule {
     repeated: None,
 };
 
-/// The first moment at which more permits were held than ever before.
+/// A new maximum in the number of permits held at once.
 struct Peak {
     held: usize,
-    /// The acquisitions that no release had undone, and one for each release too many before.
+    /// Indices of the unreleased acquisitions. These exceed `held` by one for each surplus release.
     acquired: Vec<usize>,
 }
 
@@ -49,7 +49,7 @@ fn judge(object: &Object<'_>, choice: ModelChoice) -> Ruling {
     Ok(Some(too_many(object, &peak, allowed)))
 }
 
-/// How many permits the object with most of them has at least; 0 without an acquisition.
+/// Returns the most permits that were certainly held at once on any object; 0 if none was acquired.
 pub(crate) fn most_held(history: &History) -> usize {
     let by_key = ByKey::of(history);
     let of_key = |key| {
@@ -59,15 +59,15 @@ pub(crate) fn most_held(history: &History) -> usize {
     by_key.keys().map(of_key).max().unwrap_or_default()
 }
 
-/// Each moment at which more permits were held than ever before.
+/// Yields each new maximum in the number of permits held at once.
 fn peaks<'a>(object: &Object<'a>) -> impl Iterator<Item = Peak> + use<'a> {
     let mut steps: Vec<(i64, bool, Act<'a>)> = object.acts().filter_map(step).collect();
-    // At equal times a release comes first, as the two may have been open together.
+    // At equal times releases come first, because the two operations may have overlapped.
     steps.light_sort_by_key(|(time_ns, takes, act)| (*time_ns, *takes, act.place));
     let (mut open, mut spare, mut most): (Vec<Act<'a>>, usize, usize) = (Vec::new(), 0, 0);
     steps.into_iter().filter_map(move |(_, takes, act)| {
         if !takes {
-            // Its own, if it has one.
+            // Match the release with the same client's acquisition, if there is one.
             let own = open.iter().rposition(|held| held.process() == act.process());
             match own.or_else(|| (!open.is_empty()).then_some(0)) {
                 Some(held) => drop(open.remove(held)),
@@ -84,7 +84,8 @@ fn peaks<'a>(object: &Object<'a>) -> impl Iterator<Item = Peak> + use<'a> {
     })
 }
 
-/// When it counts, and whether it takes a permit.
+/// Returns when the operation is assumed to take effect and whether it acquires a permit, or `None`
+/// for an indeterminate `acquire`.
 fn step<'a>(act: Act<'a>) -> Option<(i64, bool, Act<'a>)> {
     match act.f {
         "acquire" => act.is_ok().then_some((act.ended_ns, true, act)),

@@ -1,9 +1,11 @@
-//! A counter whose reads may be late: `add`, `inc`, `dec`, and `read`; what counts is the last
-//! successful read, and every read that is marked `final?`, as Maelstrom's are.
+//! Checks a counter whose reads may be stale. The operations are `add`, `inc`, `dec` and `read`.
+//! Only final reads are checked: the last successful one, and those marked `final?`, as in
+//! Maelstrom.
 //!
-//! Each must show the sum of every addition that had returned before it began, and of some of those
-//! that were open with it or of unknown outcome. Other reads may show anything: `counter` is the
-//! model that promises more. Numbers that additions return are those of one counter ([`numbers`]).
+//! A final read must return the sum of all additions that completed before its invocation, plus
+//! some subset of the concurrent or indeterminate ones. The `counter` model checks the other reads
+//! too. Values that additions return must be consistent with a single counter
+//! ([`counter_results`]).
 
 use rustc_hash::FxHashSet;
 use std::collections::BTreeMap;
@@ -27,10 +29,10 @@ pub(super) static RULE: Rule = Rule {
     repeated: None,
 };
 
-/// Most sums of open additions that are looked at.
+/// Maximum number of subset sums of pending additions to enumerate.
 const SUMS_MAX: usize = 1 << 20;
 
-/// Open additions that a witness lists one by one.
+/// Maximum number of pending additions that a witness lists individually.
 const LISTED_MAX: usize = 20;
 
 fn judge(object: &Object<'_>) -> Ruling {
@@ -62,7 +64,7 @@ fn judge_read(
     }
 }
 
-/// Whether some of these additions make up the rest; `None` if there are too many sums.
+/// Returns whether a subset of `pending` adds up to `target`, or `None` if there are too many sums.
 fn is_sum(rest: i128, open: &[&Addition<'_>]) -> Option<bool> {
     let amounts = || open.iter().map(|addition| i128::from(addition.amount));
     let least: i128 = amounts().filter(|amount| *amount < 0).sum();
@@ -74,7 +76,7 @@ fn is_sum(rest: i128, open: &[&Addition<'_>]) -> Option<bool> {
     amounts().for_each(|amount| *counts.entry(amount).or_default() += 1);
     let mut sums: FxHashSet<i128> = FxHashSet::from_iter([0]);
     for (amount, mut left) in counts {
-        // 1, 2, 4, … times an amount and what remains make up each number of times.
+        // Batches of 1, 2, 4, … copies plus the remainder can form every multiple of the amount.
         let mut times = 1;
         while left > 0 {
             times = times.min(left);

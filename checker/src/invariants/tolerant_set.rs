@@ -1,13 +1,14 @@
-//! Jepsen's `set`: `add` elements, `read` all of them; what counts is the last successful read,
-//! and every read that is marked `final?`. Maelstrom's `broadcast` is an `add`.
+//! Checks Jepsen's `set` workload: `add` (or Maelstrom's `broadcast`) inserts an element, and
+//! `read` returns all of them. Only final reads are checked: the last successful one, and those
+//! marked `final?`.
 //!
-//! Each must hold every element whose `add` had returned before the read began, and nothing that
-//! nobody had begun to add by its end. Other reads may be as old as they like: `set` is the
-//! model that promises more. An `add` that failed did not happen, so its element must not be there;
-//! Jepsen's own checker lets it pass.
+//! A final read must contain every element whose `add` completed before the read's invocation, and
+//! no element whose `add` was not invoked by the read's completion. Other reads may be arbitrarily
+//! stale; the `set` model checks them too. The element of a failed `add` must be absent, although
+//! Jepsen's own checker allows it.
 //!
-//! `set-full` asks for more of these reads: each holds every element that a read had shown before
-//! it began. And no read lists an element twice, or one that nobody had begun to add.
+//! `set-full` also requires a final read to contain every element that an earlier read returned,
+//! and forbids any read to list an element twice or before its `add` was invoked.
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
@@ -130,7 +131,7 @@ fn judge_read(object: &Object<'_>, (read, which): (Act<'_>, &str)) -> Ruling {
     let is_acknowledged = |add: &Act<'_>| add.ended_ns < read.began_ns;
     let seen = read.seen();
     if seen == Value::Null {
-        // An empty set, or a client that does not say what it saw.
+        // Null means either an empty set or a client that does not record its result.
         let is_doubtful = adds().any(|add| is_acknowledged(&add));
         let reason =
             || format!("the read on line {}, {which}, has no recorded result", read.seen_line());
@@ -174,7 +175,7 @@ fn missing(
     }
 }
 
-/// `place` says which read it is, if that matters.
+/// `description` is a clause that says which read this is, or empty.
 fn never_added(object: &Object<'_>, read: &Act<'_>, place: &str, element: &Value) -> Breach {
     let refused = ADDS.iter().find_map(|f| object.refused(f, element));
     let later = object.acts().find(|act| is_add(act) && act.argument() == *element);

@@ -1,7 +1,7 @@
-//! `generate` gives an id that nobody else ever gets.
+//! Checks that `generate` never returns the same id twice.
 //!
-//! Ids are compared as JSON values: `1` and `"1"` are different. An id that a client never learned
-//! was given to nobody.
+//! Ids are compared as JSON values, so `1` and `"1"` differ. Only successful operations count: an
+//! id that no client received was not issued.
 
 use rustc_hash::FxHashMap;
 
@@ -25,7 +25,7 @@ fn judge(object: &Object<'_>) -> Ruling {
     if let Some(silent) = given.iter().find(|act| act.seen_id() == ValueId::NULL) {
         return Err(format!("`generate` on line {} has no recorded id", silent.seen_line()));
     }
-    // The first id to be given again proves it first.
+    // Sort by completion, so that the earliest duplicate is reported.
     given.light_sort_by_key(|act| (act.ended_ns, act.place));
     let mut owners: FxHashMap<ValueId, usize> = FxHashMap::default();
     let twice = given.iter().find_map(|act| Some((owners.insert(act.seen_id(), act.place)?, act)));

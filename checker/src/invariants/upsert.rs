@@ -1,8 +1,9 @@
-//! `upsert` makes a record if it is missing, and returns its id; `read` shows the ids of all records.
+//! Checks that upserts create no duplicates. `upsert` creates a record if it is missing and returns
+//! its id; `read` returns the ids of all records.
 //!
-//! All who ask for the same record get the same one, so a read that shows two ids of upserts with
-//! one argument proves that the record was made twice. An id that no upsert returned may be that of
-//! a record which an upsert of unknown outcome made, or one that was there before.
+//! Upserts with the same argument must refer to the same record, so a read that contains two of
+//! their ids proves a duplicate. An id that no upsert returned is ignored: its record may come from
+//! an indeterminate upsert, or may have existed before.
 
 use rustc_hash::FxHashMap;
 
@@ -23,10 +24,10 @@ pub(super) static RULE: Rule = Rule {
 };
 
 fn judge(object: &Object<'_>) -> Ruling {
-    // One record may have been given for several requests. Of each, the first upsert counts.
+    // Several upserts may return the same id. Keep the first one for each distinct argument.
     let mut makers: FxHashMap<Value, Vec<Act<'_>>> = FxHashMap::default();
     for upsert in object.acts().filter(|act| act.f == "upsert" && act.is_ok()) {
-        // What repeats the request names no record.
+        // A result that only echoes the argument is not an id.
         if upsert.seen_id() != ValueId::NULL && upsert.seen() != upsert.argument() {
             let makers = makers.entry(upsert.seen()).or_default();
             if makers.iter().all(|other| other.argument() != upsert.argument()) {

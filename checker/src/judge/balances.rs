@@ -1,9 +1,9 @@
-//! The rule that a bank's final balances include every acknowledged transfer.
+//! Checks that a bank's final balances include every acknowledged transfer.
 //!
-//! A transfer that is lost as a whole leaves the total unchanged, so the rule on the total cannot see
-//! it. If the store promises real-time order, a final read must show each account with its opening
-//! balance, all acknowledged transfers, and some of the transfers of unknown outcome. Each account is
-//! checked alone, so unknown transfers can hide a loss but never cause an accusation.
+//! A transfer that is lost entirely leaves the total unchanged, so the check of the total misses
+//! it. If the store guarantees real-time order, each final balance must equal the opening balance
+//! plus all acknowledged transfers and some subset of the indeterminate ones. Accounts are checked
+//! independently, so indeterminate transfers can hide a loss but never cause a false positive.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ use crate::transactions::{Level, Order};
 
 const RULE: &str = "bank";
 
-/// Most distinct sums of unknown transfers that are tracked for one account. With more, the account is
+/// Maximum number of subset sums of indeterminate transfers per account. Beyond it, the account is
 /// not checked.
 const SUMS_MAX: usize = 10_000;
 
@@ -29,7 +29,7 @@ struct Transfer {
     amount: i32,
 }
 
-/// What the transfers did to one account.
+/// The signed amounts that transfers moved into or out of one account.
 #[derive(Default)]
 struct Movements {
     acknowledged: i64,
@@ -37,7 +37,7 @@ struct Movements {
 }
 
 impl Movements {
-    /// Whether the acknowledged transfers and a subset of the unknown ones add up to `change`.
+    /// Returns whether the acknowledged transfers plus some indeterminate ones add up to `change`.
     fn can_explain(&self, change: i64) -> bool {
         let mut sums = BTreeSet::from([self.acknowledged]);
         for amount in &self.unknown {
@@ -51,7 +51,7 @@ impl Movements {
     }
 }
 
-/// The first final read of a recorded run that contradicts the transfers.
+/// Reports the first final read of a recorded run that contradicts the transfers.
 pub(super) fn finding(history: &History, timeline: &Timeline, level: Level) -> Option<RuleFinding> {
     let total = history.header.as_ref()?.extra.get("total")?.as_i64()?;
     if level.order != Order::RealTime || !history.doubts.is_empty() {

@@ -1,9 +1,8 @@
-//! The rule that a node process ends only when somebody ends it, or when a fault in force declares
-//! its end expected.
+//! Reports node processes that exit without being stopped and without an active fault that explains
+//! the exit (docs/verdicts.md).
 //!
-//! Source: docs/verdicts.md. Whether a fault explains an exit is decided where
-//! it is seen, because only the harness knows what it has just done to the process; the word stands
-//! in the history.
+//! The harness decides whether an exit was expected and records that in the history, because only
+//! the harness knows what it has just done to the process.
 
 use super::timeline::{NodeExit, Readiness, Timeline, WaitedAfter};
 use crate::escape::visible;
@@ -12,15 +11,14 @@ use crate::seconds::seconds;
 
 const RULE: &str = "crash";
 
-/// The log lines that go with a crash: enough for a panic message and what led to it, few enough
+/// Maximum number of log lines shown for a crash: enough for a panic and its context, few enough
 /// for a CI log.
 const LOG_TAIL_LINES_MAX: usize = 10;
 
-/// One finding per unasked end of a node, in their order.
+/// Returns a finding for each unexpected node exit, in history order.
 ///
-/// A node that never became ready at the start has not been under test yet: that it ended is for
-/// the readiness rule to report, as a harness error (a wrong flag and a port in use look just like
-/// that).
+/// A node that never became ready at the start was not yet under test. The readiness rule reports
+/// its exit as a harness error, since a wrong flag or a port in use has the same symptom.
 pub(super) fn findings(timeline: &Timeline) -> Vec<RuleFinding> {
     timeline
         .exits
@@ -38,21 +36,21 @@ fn finding(exit: &NodeExit) -> RuleFinding {
         .with_evidence(log_evidence(&exit.node, &exit.log_tail))
 }
 
-/// Words with which programs in Go, C and C++ say why they give up.
+/// Substrings that start the fatal error messages of Go, C and C++ programs.
 const LAST_WORDS: [&str; 4] = ["panic: ", "fatal error: ", "Assertion ", "terminate called"];
 
-/// What Python prints before the calls that led to an error; the error stands on the last line.
+/// The first line of a Python traceback. The error itself is on the last line.
 const TRACEBACK: &str = "Traceback (most recent call last)";
 
-/// Most of such words that stand in the message.
+/// Maximum length of the crash cause in a message, in characters.
 const CAUSE_CHARS_MAX: usize = 100;
 
-/// Why the process ended, as its log says: failures at different places are different ones. Of a panic
-/// in Rust only the place, as its text may hold anything.
+/// Extracts the cause of a crash from a log, so that different failures get different messages. For
+/// a Rust panic it returns only the source location, since the panic message may contain anything.
 fn cause(log_tail: &[String]) -> Option<String> {
     let panicked = log_tail.iter().find_map(|line| line.split_once("panicked at "));
     if let Some((_, rest)) = panicked {
-        // Before Rust 1.73 the text stood before the place.
+        // Before Rust 1.73, the message preceded the location.
         let place = rest.rsplit(", ").next().unwrap_or(rest).trim_end_matches(':');
         return Some(format!("panicked at {}", visible(place, CAUSE_CHARS_MAX)));
     }
@@ -65,7 +63,7 @@ fn cause(log_tail: &[String]) -> Option<String> {
     said.or_else(raised).map(|said| visible(said, CAUSE_CHARS_MAX))
 }
 
-/// The last lines of a node's log, for the evidence of a finding about it.
+/// Formats the last lines of a node's log as evidence for a finding.
 pub(super) fn log_evidence(node: &str, log_tail: &[String]) -> Vec<String> {
     if log_tail.is_empty() {
         return vec![format!("node {node} wrote no log output")];
@@ -74,12 +72,12 @@ pub(super) fn log_evidence(node: &str, log_tail: &[String]) -> Vec<String> {
     log_tail.iter().skip(skipped).map(|line| format!("{node}: {line}")).collect()
 }
 
-/// Whether the run ended before a node was under test.
+/// Returns whether the run ended before `node` first became ready.
 pub(super) fn never_started(node: &str, timeline: &Timeline) -> bool {
     let failed = |readiness: &Readiness| readiness.after == WaitedAfter::Start && !readiness.ok;
     match timeline.readiness.iter().find(|readiness| readiness.node == node) {
         Some(first) => failed(first),
-        // The run may have ended at another node that did not start, before this one was asked.
+        // Another node's failed start may have ended the run before this node was polled.
         None => timeline.readiness.iter().any(failed),
     }
 }
@@ -105,7 +103,7 @@ mod tests {
             "panic: runtime error: nil map"
         );
         assert_eq!(of(&["Traceback (most recent call last):", "KeyError: 'k3'"]), "KeyError: 'k3'");
-        // Why it talked to nobody is not why it ended.
+        // An ordinary error message is not the cause of the exit.
         assert_eq!(of(&["ready", "Error: n3 refused the connection"]), "");
     }
 }

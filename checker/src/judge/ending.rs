@@ -1,8 +1,8 @@
-//! The rule on how the recording ended: on purpose, by ctrl-C, at a violation, by a failure of the
-//! harness, or cut in the middle.
+//! Checks how the recording ended: normally, by Ctrl-C, at a violation, by a harness failure, or
+//! truncated.
 //!
-//! A prefix of a history is causally closed (docs/internals/history.md), so what it proves
-//! broken stays broken; that nothing is broken in it says nothing about what was never recorded.
+//! A prefix of a history is causally closed (docs/internals/history.md), so a violation in it is
+//! real. A valid prefix, however, says nothing about what was never recorded.
 
 use super::timeline::{SeenOnline, Timeline};
 use crate::escape::visible;
@@ -13,23 +13,22 @@ use crate::verdict::Verdict;
 
 const RULE: &str = "ending";
 
-/// Longest key or name of a rule in a sentence, in characters.
+/// Maximum length of a key or rule name in a message, in characters.
 const KEY_CHARS_MAX: usize = 40;
 
-/// What the judge has of what the online check saw.
+/// Whether the offline check confirms the violation that the online checker reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Confirmed {
-    /// The same.
+    /// The offline check found the violation too.
     Yes,
-    /// Not the same.
+    /// The offline check did not find the violation.
     No,
-    /// It cannot look: the nodes' traces are not at hand.
+    /// The violation cannot be confirmed because the node traces are missing.
     NoTraces,
 }
 
-/// At most one finding: an ordinary end, and an interrupted one, have none; nor has one at a
-/// violation that the judge finds, too. Where it does not, the two checks disagree, and neither is
-/// believed.
+/// Reports a truncated history, a harness failure, or an online violation that the offline check
+/// does not confirm. In the last case neither checker is trusted and the verdict is unknown.
 pub(super) fn finding(timeline: &Timeline, confirmed: Confirmed) -> Option<RuleFinding> {
     let Some(end) = &timeline.end else {
         return Some(RuleFinding::new(
@@ -75,7 +74,7 @@ fn not_confirmed(seen: Option<&SeenOnline>, confirmed: Confirmed) -> RuleFinding
     RuleFinding::new(RULE, Verdict::Unknown, message).with_evidence([evidence.to_owned()])
 }
 
-/// A sentence on how soon the online check stopped the run, if it did.
+/// Describes how quickly the online checker stopped the run, if it did.
 pub(super) fn stopped_online(timeline: &Timeline) -> Option<String> {
     let seen = timeline.seen_online.as_ref()?;
     let stopped = timeline.end.as_ref().is_some_and(|end| end.reason == EndReason::Violation);
@@ -96,12 +95,12 @@ pub(super) fn stopped_online(timeline: &Timeline) -> Option<String> {
     })
 }
 
-/// Whether a person ended the run early.
+/// Returns whether the user interrupted the run.
 pub(super) fn interrupted(timeline: &Timeline) -> bool {
     timeline.end.as_ref().is_some_and(|end| end.reason == EndReason::Interrupted)
 }
 
-/// Whether all phases ran, so that what is missing is missing for good.
+/// Returns whether all phases ran, so that missing evidence is really missing.
 pub(super) fn complete(timeline: &Timeline) -> bool {
     timeline.end.as_ref().is_some_and(|end| end.reason == EndReason::Complete)
 }

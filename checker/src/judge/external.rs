@@ -1,5 +1,5 @@
-//! Judges a history by an [`ExternalModel`] in place of a built-in one. All other rules apply as
-//! usual.
+//! Checks a history against an [`ExternalModel`] instead of a built-in model. All other rules still
+//! apply.
 
 use std::collections::BTreeSet;
 
@@ -17,8 +17,8 @@ use crate::linearizability::{ObjectResult, Options, Witness};
 use crate::model::{ExternalModel, ModelChoice};
 use crate::verdict::Verdict;
 
-/// Judges the history of a file by a model that lives outside the checker. Where the readings of
-/// the file end in different verdicts, the answer is unknown and names the option that decides.
+/// Checks a history file against a user-supplied model. If its interpretations give different
+/// verdicts, the verdict is unknown and the finding names the option that selects one.
 pub fn judge_by_external_model(
     all: &Interpretations,
     traces: Traces<'_>,
@@ -44,7 +44,7 @@ fn judge_reading(
     let objects = check.results.into_iter().map(ObjectResult::Other).collect();
     let mut examination =
         Examination::with_objects(history, ModelChoice::Kv, Chosen::Asked, objects);
-    // Also of an empty history.
+    // Mark the result as external even if the history is empty.
     examination.algorithms.entry(EXTERNAL_ALGORITHM).or_default();
     let witness = check.counterexample.map(|found| Witness::of_external(history, &found));
     let findings = findings_with_witness(history, &examination, witness.as_ref(), "linearizable");
@@ -64,12 +64,12 @@ fn judge_reading(
     judgement
 }
 
-/// Most errors that are named in a note, and the characters of each.
+/// Maximum number of errors that a note lists, and maximum length of each in characters.
 const ERRORS_MAX: usize = 4;
 const ERROR_CHARS_MAX: usize = 40;
 
-/// An operation of one line that has an error is read as one of unknown outcome, which the search
-/// may leave out whatever the model says.
+/// Warns that single-line operations with an error are treated as indeterminate, so the search may
+/// omit them regardless of the model.
 fn errors_of_unknown_outcome(history: &History) -> Option<String> {
     let unknown = history.operations.iter().filter(|operation| {
         operation.outcome == Outcome::Unknown
@@ -88,8 +88,8 @@ fn errors_of_unknown_outcome(history: &History) -> Option<String> {
     })
 }
 
-/// The usual rule tells observations by the names of their functions, which mean nothing here. So
-/// any operation that succeeded counts as one.
+/// Replaces the default vacuity rule, which recognises observations by function name. With an
+/// external model the names mean nothing, so every successful operation counts.
 fn replace_vacuity(history: &History, judgement: &mut Judgement) {
     let (usual, unobserved) = (vacuity::of_nothing(history), vacuity::unobserved_keys(history));
     judgement.findings.retain(|finding| !usual.contains(finding));

@@ -1,18 +1,18 @@
-//! Faults of somebody else's nemesis during which no operation succeeded: what the store does under
-//! them is not proved.
+//! Finds faults in an external history during which no operation succeeded. Such a history does not
+//! show how the store behaves under those faults.
 
 use crate::escape::visible;
 use crate::history::History;
 use crate::history::event::{EventType, Process};
 use crate::history::operation::Outcome;
 
-/// Longest name of a fault in a note, in characters.
+/// Maximum length of a fault name in a note, in characters.
 const NAME_CHARS_MAX: usize = 40;
 
-/// Most faults that are looked at: each may take a pass over the history.
+/// Maximum number of faults to examine, since each may take a pass over the history.
 const FAULTS_MAX: usize = 64;
 
-/// A fault from the nemesis' first word about it to the first that ends it.
+/// A fault's duration, from the nemesis event that starts it to the first event that ends it.
 struct Fault<'a> {
     name: &'a str,
     line: u64,
@@ -20,7 +20,7 @@ struct Fault<'a> {
     until_ns: u64,
 }
 
-/// One note for each kind of fault of which this is so.
+/// Returns a note for each kind of fault during which operations were tried and none succeeded.
 pub(super) fn faults(history: &History) -> Vec<String> {
     let mut notes: Vec<(&str, String)> = Vec::new();
     for fault in all(history).into_iter().take(FAULTS_MAX) {
@@ -28,7 +28,8 @@ pub(super) fn faults(history: &History) -> Vec<String> {
         let mut tried = 0_usize;
         let succeeded = history.operations.iter().any(|operation| {
             tried += usize::from(is_during(operation.invoked_ns));
-            // One that was open when the fault began or ended may have succeeded during it.
+            // An operation that was pending when the fault started or ended may have succeeded
+            // during it.
             operation.outcome == Outcome::Ok
                 && operation.invoked_ns <= fault.until_ns
                 && operation.returned_ns().is_some_and(|ended_ns| ended_ns >= fault.from_ns)
@@ -65,7 +66,7 @@ fn all(history: &History) -> Vec<Fault<'_>> {
     ended
 }
 
-/// What Jepsen's nemeses call the end of a fault.
+/// Returns the Jepsen nemesis function that ends `fault`, such as `resume` for `pause`.
 fn ends(fault: &str) -> Option<&'static str> {
     Some(match fault {
         "start" => "stop",

@@ -1,7 +1,5 @@
-//! The rule that our own faults end when we say so: a heal that our own probe refutes is the
-//! harness's failure, not the system's.
-//!
-//! Source: docs/verdicts.md.
+//! Checks that Squall's faults really end when they are healed. A heal that the probe refutes is a
+//! harness error, not a bug in the system under test (docs/verdicts.md).
 
 use super::timeline::Timeline;
 use crate::finding::RuleFinding;
@@ -10,7 +8,7 @@ use crate::verdict::Verdict;
 
 const RULE: &str = "heal";
 
-/// One finding per refuted heal, in the order of the schedule.
+/// Returns a finding for each heal that its probe refuted, in schedule order.
 pub(super) fn findings(timeline: &Timeline) -> Vec<RuleFinding> {
     let refuted = timeline.injected().filter(|injection| injection.healed == Some(false));
     refuted

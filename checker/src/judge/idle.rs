@@ -1,9 +1,9 @@
-//! Whether clients did nothing at all while faults were in force that left a majority of the nodes
-//! together.
+//! Detects runs in which clients were completely idle during faults that left a majority of the
+//! nodes connected (docs/verdicts.md, "What a run must observe").
 //!
-//! Source: docs/verdicts.md, "What a run must observe". A history cannot know who could reach a
-//! quorum, so everything that could explain the silence of an honest run does: faults whose effect
-//! is not spelled out, clients that were held up, a pace too slow for the time there was.
+//! A history does not show which clients could reach a quorum, so any innocent explanation is
+//! accepted: a fault with unknown effects, clients blocked on earlier operations, or a rate too low
+//! for the time available.
 
 use std::collections::BTreeSet;
 
@@ -14,21 +14,20 @@ use super::vacuity::is_conclusive;
 use crate::history::History;
 use crate::history::mark::Header;
 
-/// Shorter faults may pass between two operations of a client that waits for a slow answer: ten
-/// heartbeats of 50 ms.
+/// Minimum time with a connected majority: ten heartbeats of 50 ms. A shorter fault may pass while
+/// a client waits for one slow response.
 const TOGETHER_NS_MIN: u64 = 500_000_000;
 
-/// Fewest operations that clients would have begun in that time at the pace before the first fault;
-/// below, silence may be chance.
+/// Minimum number of operations expected at the pre-fault rate. With fewer, idleness may be chance.
 const EXPECTED_MIN: u128 = 10;
 
-/// Most nodes and faults that are looked at: a file may name as many as it likes, and the work
-/// grows with their squares.
+/// Limits on the nodes and faults examined, because the input is unbounded and the work is
+/// quadratic.
 const NODES_MAX: usize = 100;
 const FAULTS_MAX: usize = 1_000;
 
-/// What a fault does to the nodes, as `resolved` spells it out. A field that is not known here may
-/// do anything.
+/// The links that a fault cuts and the nodes that it stops or pauses, parsed from `resolved`.
+/// Unknown fields are rejected, because they could have any effect.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Effect {
@@ -40,15 +39,15 @@ pub(super) struct Effect {
     pub(super) paused: Vec<String>,
 }
 
-/// One injection as an interval of nanoseconds with its effect.
+/// The interval during which an injected fault was active.
 struct InForce<'a> {
     began_ns: u64,
     ended_ns: u64,
     injection: &'a Injection,
 }
 
-/// Whether no operation was begun or concluded during any fault, although there was every reason
-/// to.
+/// Returns whether no operation was invoked or concluded during any fault, with no innocent
+/// explanation.
 pub(super) fn during_the_faults(header: &Header, history: &History, timeline: &Timeline) -> bool {
     let faults: Vec<InForce<'_>> = timeline.injected().filter_map(in_force).collect();
     if header.nodes.len() > NODES_MAX || faults.len() > FAULTS_MAX {
@@ -79,8 +78,8 @@ fn in_force(injection: &Injection) -> Option<InForce<'_>> {
     Some(InForce { began_ns: injection.began_ns()?, ended_ns: injection.healed_ns?, injection })
 }
 
-/// The longest time between two changes of the faults in force in which these left a majority of
-/// the nodes up and mutually connected.
+/// Returns the longest period with an unchanged set of active faults that left a majority of the
+/// nodes up and mutually connected.
 fn longest_together_ns(header: &Header, faults: &[InForce<'_>]) -> u64 {
     let changes: BTreeSet<u64> =
         faults.iter().flat_map(|fault| [fault.began_ns, fault.ended_ns]).collect();
@@ -90,7 +89,7 @@ fn longest_together_ns(header: &Header, faults: &[InForce<'_>]) -> u64 {
             .iter()
             .filter(|fault| fault.began_ns <= span[0] && span[1] <= fault.ended_ns)
             .peekable();
-        // Between two faults nothing is in force, and nothing is asked of the clients here.
+        // Periods without an active fault do not count.
         now.peek().is_some()
             && now
                 .map(|fault| effect(fault.injection))
@@ -100,13 +99,13 @@ fn longest_together_ns(header: &Header, faults: &[InForce<'_>]) -> u64 {
     spans.map(|span| span[1] - span[0]).max().unwrap_or(0)
 }
 
-/// What a fault did, if that is spelled out.
+/// Parses a fault's effect on the nodes, or returns `None` if it is not fully known.
 pub(super) fn effect(injection: &Injection) -> Option<Effect> {
     Effect::deserialize(injection.resolved.as_ref()?.get("resolved")?.get("state")?).ok()
 }
 
-/// Whether a majority is found that is up, unpaused and mutually connected. May miss one, never
-/// claims one that is not there.
+/// Returns whether a majority of the nodes is up, unpaused and mutually connected. The search is
+/// greedy: it may miss a majority, but never reports a false one.
 pub(super) fn majority_together(nodes: &[String], effects: &[Effect]) -> bool {
     let cuts: BTreeSet<(&str, &str)> = effects
         .iter()
@@ -120,7 +119,7 @@ pub(super) fn majority_together(nodes: &[String], effects: &[Effect]) -> bool {
         .collect();
     let named = |name: &str| nodes.iter().any(|node| node == name);
     if !cuts.iter().all(|(from, to)| named(from) && named(to)) {
-        // Perhaps the clients were cut off.
+        // A cut with an endpoint that is not a node may have isolated the clients.
         return false;
     }
     let up: Vec<&str> =
@@ -138,7 +137,7 @@ pub(super) fn majority_together(nodes: &[String], effects: &[Effect]) -> bool {
     })
 }
 
-/// How many operations clients would have begun within `span_ns` at their pace before the first
+/// Estimates how many operations clients would invoke in `span_ns` at their rate before the first
 /// fault.
 fn expected(history: &History, first_fault_ns: u64, span_ns: u64) -> u128 {
     let before = || {
@@ -152,8 +151,8 @@ fn expected(history: &History, first_fault_ns: u64, span_ns: u64) -> u128 {
     before().count() as u128 * u128::from(span_ns) / u128::from(first_fault_ns - first_ns)
 }
 
-/// Whether as many operations as there are clients may have waited for an answer from before the
-/// first fault to past the last.
+/// Returns whether every client may have been blocked on one operation from before the first fault
+/// until after the last.
 fn all_clients_held_up(header: &Header, history: &History, began_ns: u64, ended_ns: u64) -> bool {
     let held_up = history
         .operations

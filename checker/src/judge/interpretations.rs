@@ -1,5 +1,5 @@
-//! The verdict on a file that can be understood in more than one way: only what holds in all of
-//! them is said.
+//! Checks a file that has several plausible interpretations, and reports only a verdict that holds
+//! in all of them.
 
 use std::num::NonZeroU8;
 
@@ -25,8 +25,8 @@ use crate::verdict::Verdict;
 
 const RULE: &str = "interpretation";
 
-/// Judges the history of a file. Where its interpretations end in different verdicts, the answer is
-/// unknown and names the option that decides.
+/// Checks every interpretation of a history file. If their verdicts differ, the verdict is unknown
+/// and the finding names the option that selects one.
 pub fn judge_interpretations(
     all: &Interpretations,
     traces: Traces<'_>,
@@ -35,8 +35,7 @@ pub fn judge_interpretations(
     judge_interpretations_at(all, traces, judging, None)
 }
 
-/// The same for transactions of a store that promises this isolation level. It outweighs what the
-/// history's header says.
+/// Like [`check_interpretations`], but at an isolation level that overrides the history's header.
 pub fn judge_interpretations_at(
     all: &Interpretations,
     traces: Traces<'_>,
@@ -65,7 +64,7 @@ fn judge_readings(
     };
     let mut readings: Vec<&Interpretation> =
         std::iter::once(&all.main).chain(&all.others).collect();
-    // `[7]` is a set, or a counter in brackets. The model says which.
+    // `[7]` may be a set or a counter value in brackets; the requested model decides.
     if let Some(model) = judging.model.filter(|_| readings.len() > 1) {
         let fits = |one: &&Interpretation| match ModelChoice::guessed(&one.history) {
             guessed @ (ModelChoice::Set | ModelChoice::Counter) => guessed.noun() == model.noun(),
@@ -87,7 +86,8 @@ fn judge_readings(
     if judgement.verdict != Verdict::Invalid {
         return judgement;
     }
-    // An operation of unknown outcome explains more, so only what is invalid can change.
+    // Treating an operation as indeterminate only permits more, so only an invalid verdict can
+    // change.
     let others = all.doubted.iter().filter_map(|doubted| {
         let other = judged(&doubted.understood(&all.main.history)?);
         (other.verdict != Verdict::Invalid).then_some((doubted, other))
@@ -100,9 +100,9 @@ fn judge_readings(
     undecided(what, &ways, judgement.clone())
 }
 
-/// The verdict on a file with several readings, of which the first one is the likeliest. Each has the
-/// options that a user types for it. `breaks_ties` says that there are two, by the times and by the
-/// lines, and that whatever came first by the times came first by the lines.
+/// Checks each interpretation with `check` and combines the verdicts. `flags` holds the options
+/// that select each one, most likely first. `breaks_ties` means that there are two, ordered by
+/// timestamps and by lines, and that line order only breaks timestamp ties.
 pub(super) fn in_all_readings(
     flags: &[&[&'static str]],
     breaks_ties: bool,
@@ -110,7 +110,7 @@ pub(super) fn in_all_readings(
 ) -> Judgement {
     let undecided = |main: &Judgement, place: usize, other: &Judgement| {
         let differs = |flags: &[&'static str], than: &[&'static str]| {
-            // An interpretation that no option selects has a description in place of a flag.
+            // An interpretation that no option selects has a description instead of a flag.
             let differing = flags.iter().filter(|flag| !than.contains(flag)).copied();
             let (options, mut parts): (Vec<&str>, Vec<&str>) =
                 differing.partition(|flag| flag.starts_with("--"));
@@ -125,8 +125,8 @@ pub(super) fn in_all_readings(
         undecided("this history can be interpreted in two ways", &[one, two], main.clone())
     };
     if breaks_ties {
-        // The lines ask for more than the times: what is valid by them is valid, and what is invalid
-        // by the times is invalid.
+        // Line order is stricter than timestamp order: valid by lines implies valid by timestamps,
+        // and invalid by timestamps implies invalid by lines.
         let by_lines = judged(1);
         let holds = |levels: &Levels| levels.holds(Level::STRICT_SERIALIZABLE) == Some(true);
         if by_lines.verdict == Verdict::Valid && by_lines.levels.as_ref().is_none_or(holds) {
@@ -150,11 +150,11 @@ pub(super) fn in_all_readings(
             by_time = Some(judgement);
         }
     }
-    // Invalid either way: the times of the file explain it best.
+    // If both orders are invalid, timestamp order gives the clearer explanation.
     by_time.unwrap_or(main)
 }
 
-/// An answer that is unknown because these ways to judge differ.
+/// Builds an unknown verdict that lists the conflicting `alternatives` and the option for each.
 fn undecided(what: &str, ways: &[(String, &Judgement)], judgement: Judgement) -> Judgement {
     let verdicts: Vec<String> =
         ways.iter().map(|(flag, judged)| format!("{} with {flag}", judged.verdict)).collect();
@@ -177,8 +177,8 @@ fn undecided(what: &str, ways: &[(String, &Judgement)], judgement: Judgement) ->
     Judgement { verdict: Verdict::Unknown, findings: vec![finding], witness: None, ..judgement }
 }
 
-/// Judges one interpretation. Nobody is accused by a guess: of what answers mean, of a model that
-/// nobody named, or of what registers hold before any write.
+/// Checks one interpretation. Avoids false positives from guessing the meaning of results, the
+/// model, or the initial values of registers.
 fn judge_one(
     history: &History,
     traces: Traces<'_>,
@@ -191,7 +191,7 @@ fn judge_one(
     }
     let judged = |history: &History| judge_elements(history, traces, judging, promised, all);
     if judging.model.is_some_and(|model| model.noun() == ModelChoice::Counter.noun()) {
-        // A counter that is only read keeps its first number, as a register does.
+        // A counter that is only read keeps its initial value, like a register.
         let only_reads = history.operations.iter().all(|operation| operation.f == Function::Read);
         if only_reads && history.initial.is_some() {
             let as_register = Judging { model: Some(ModelChoice::Register), ..*judging };
@@ -229,7 +229,7 @@ fn judge_one(
     }
 }
 
-/// The same where it is clear what was added.
+/// Checks an interpretation in which the added elements are unambiguous.
 fn judge_elements(
     history: &History,
     traces: Traces<'_>,
@@ -282,8 +282,8 @@ fn judge_elements(
     }
 }
 
-/// The judgement by a guessed model; unknown, with all that decide, if others of these know the
-/// operations and end in another verdict.
+/// Compares the result of a guessed model with those of the `others` that support the history. If
+/// any verdict differs, returns an unknown verdict that lists those models.
 fn compared(
     history: &History,
     traces: Traces<'_>,
@@ -306,8 +306,8 @@ fn compared(
     undecided("the model cannot be inferred from the operations", &ways, judgement.clone())
 }
 
-/// What objects may promise that were only guessed to promise this: the closed list in
-/// docs/checking.md.
+/// Returns the weaker models that could be meant when `model` was only guessed. docs/checking.md
+/// has the complete list.
 fn weaker_models(history: &History, model: ModelChoice) -> Vec<ModelChoice> {
     match model {
         ModelChoice::Queue => vec![ModelChoice::UnorderedQueue, ModelChoice::TotalQueue],
@@ -320,7 +320,7 @@ fn weaker_models(history: &History, model: ModelChoice) -> Vec<ModelChoice> {
             [ModelChoice::TolerantCounter].into_iter().chain(plain).collect()
         }
         ModelChoice::Mutex => {
-            // Who gets a number for each lock has a lock, and no permit.
+            // Fencing tokens indicate a lock rather than a semaphore.
             let permits = if gives_numbers(history) { 0 } else { most_held(history) };
             let permits = u8::try_from(permits).ok().and_then(NonZeroU8::new);
             let semaphore = permits.map(|permits| ModelChoice::Semaphore(Some(permits)));
@@ -330,7 +330,7 @@ fn weaker_models(history: &History, model: ModelChoice) -> Vec<ModelChoice> {
     }
 }
 
-/// What is invalid may be so only because nobody said what registers hold before any write.
+/// Re-examines an invalid result that may only be due to an unspecified initial state.
 fn judge_beginning(
     history: &History,
     traces: Traces<'_>,
@@ -350,7 +350,7 @@ fn judge_beginning(
     }
 }
 
-/// A counter that was read before any addition to it had begun may have begun with that number.
+/// Rechecks a counter, taking a value read before any addition was invoked as its initial value.
 fn judge_with_count(
     history: &History,
     traces: Traces<'_>,
@@ -374,7 +374,7 @@ fn judge_with_count(
     )
 }
 
-/// What the first reads before any addition saw, if that is one number and not 0.
+/// Returns the value of all reads before the first addition, if they agree and it is not 0.
 fn first_count(history: &History) -> Option<i64> {
     let mut begun_ns: FxHashMap<Option<KeyId>, u64> = FxHashMap::default();
     for addition in history.operations.iter().filter(|one| one.f != Function::Read) {
@@ -393,7 +393,7 @@ fn first_count(history: &History) -> Option<i64> {
     seen.all(|other| other == first).then_some(first)
 }
 
-/// A value that was read before any write of it had begun may be what the register held at first.
+/// Rechecks registers, taking values that were read before any write of them as initial values.
 fn judge_with_initial(
     history: &History,
     traces: Traces<'_>,
@@ -413,7 +413,7 @@ fn judge_with_initial(
     let Some(other) = other else { return judgement };
     let with = judge_with(&other, traces, judging);
     match with.verdict {
-        // Whatever they held at first.
+        // The history is invalid whatever the initial values were.
         Verdict::Invalid if flag.is_empty() || first.follows_read_of_null(history) => judgement,
         Verdict::Invalid => {
             let note = format!(
@@ -439,7 +439,7 @@ fn judge_with_initial(
     }
 }
 
-/// The option that names what was read, as far as the first value shows it.
+/// Suggests a `--model` option for a read-only history, based on the first value read.
 fn flag_of_reads(history: &History) -> &'static str {
     let seen = history
         .operations

@@ -1,5 +1,5 @@
-//! The rule of a model whose objects need no order, as one finding for all objects: which is broken
-//! first, how many more are, what was never observed. It bears the model's name.
+//! Summarises an invariant check over all objects: the first violation, the number of further
+//! violations, and the objects that were never observed. The findings are named after the model.
 
 use super::linearizable::{Examination, undecided};
 use super::vacuity::RECORD_READS;
@@ -10,7 +10,7 @@ use crate::linearizability::{ObjectResult, Witness, first_violation_of};
 use crate::model::ModelChoice;
 use crate::verdict::Verdict;
 
-/// The findings, at most one per verdict, and the proof of the violation that was certain first.
+/// Returns at most one finding per verdict, and the witness of the earliest certain violation.
 pub(super) fn findings(
     history: &History,
     examination: &Examination,
@@ -23,7 +23,7 @@ pub(super) fn findings(
             || rule.is_observed(history, places(object))
     };
     if !objects.is_empty() && !objects.iter().any(is_seen) {
-        // Nothing was seen to be lost either.
+        // No object was observed, and none has a violation such as a lost element.
         return (vec![unseen(history, examination, rule)], None);
     }
     let witness =
@@ -53,7 +53,7 @@ fn unseen(history: &History, examination: &Examination, rule: &Rule) -> RuleFind
     vacuous(examination.model.name(), &message, RECORD_READS)
 }
 
-/// Said only if it is so of every object; what holds beside a violation or a doubt is left out.
+/// Returns the finding for a history in which every object is valid, and otherwise `None`.
 fn kept(history: &History, examination: &Examination, rule: &Rule) -> Option<RuleFinding> {
     let (name, objects) = (examination.model.name(), &examination.objects);
     if objects.is_empty() || objects.iter().any(|object| object.verdict() != Verdict::Valid) {
@@ -76,7 +76,7 @@ fn kept(history: &History, examination: &Examination, rule: &Rule) -> Option<Rul
     Some(RuleFinding::new(name, Verdict::Valid, message).with_evidence(evidence))
 }
 
-/// The end of the verdict on logs with acknowledged messages that no poll showed.
+/// Returns a message suffix that counts the acknowledged log messages that were never polled.
 fn unpolled(history: &History, examination: &Examination) -> String {
     let logs = examination.objects.iter().filter(|_| examination.model == ModelChoice::Log);
     match logs.map(|log| unpolled_messages(history, places(log))).sum::<usize>() {
@@ -86,7 +86,7 @@ fn unpolled(history: &History, examination: &Examination) -> String {
     }
 }
 
-/// What came out again, where the model allows that.
+/// Describes the duplicate dequeues, for models that allow them.
 fn repeated(history: &History, examination: &Examination, rule: &Rule) -> Option<String> {
     let repeated = examination.objects.iter().map(|object| rule.repeated(history, places(object)));
     let name = examination.model.name();

@@ -1,8 +1,8 @@
-//! The isolation levels of transactions, as one finding.
+//! Checks the isolation levels of transactions and summarises them as one finding.
 //!
-//! Which level must hold is a promise of the store, and nobody is accused by a guess. Where no level
-//! was promised, a strictly serializable history is valid whatever it was, one that breaks read
-//! committed is invalid, and between the two the answer is unknown and names the levels.
+//! The required level is the one that the store guarantees; it is never guessed. If none is
+//! specified, a strictly serializable history is valid, and one that violates read committed is
+//! invalid. In between, the verdict is unknown and the finding lists the levels that hold.
 
 use super::linearizable::{Examination, Judging};
 use super::timeline::{Injection, Timeline};
@@ -19,10 +19,10 @@ use crate::verdict::Verdict;
 
 pub(super) const RULE: &str = "isolation";
 
-/// Why a level is undecided if the judge does not say more.
+/// Default explanation for an undecided level.
 pub(super) const NO_ORDER: &str = "the reads leave the order of too many writes unknown";
 
-/// What these levels say, with the faults that were in force.
+/// Converts checked isolation levels into a result that names the faults active during a violation.
 pub(super) fn of_levels(judging: &Judging<'_>, levels: Levels, timeline: &Timeline) -> Judged {
     Judged {
         examination: Examination::of_transactions(judging),
@@ -32,9 +32,9 @@ pub(super) fn of_levels(judging: &Judging<'_>, levels: Levels, timeline: &Timeli
     }
 }
 
-/// Judges a history by the levels, if it is one of transactions, or somebody named a level for its
-/// plain reads and writes. `None` if another model was asked for or declared, and where it is unclear
-/// which write a read saw, so that only the slower search over whole stores can judge.
+/// Checks isolation levels if the history consists of transactions, or if a level was specified for
+/// plain reads and writes. Returns `None` if another model was requested or declared, or if reads
+/// are so ambiguous that only the slower whole-store search can decide.
 pub(super) fn by_level(
     history: &History,
     judging: &Judging<'_>,
@@ -45,7 +45,7 @@ pub(super) fn by_level(
         None | Some(ModelChoice::Counter | ModelChoice::PlainCounter) => {
             given.level.or_else(|| promised(history))
         }
-        // A store with names for its registers is strictly serializable.
+        // The `kv` model implies strict serializability.
         Some(ModelChoice::Kv) => given.level.or(Some(Level::STRICT_SERIALIZABLE)),
         Some(_) => Some(given.level?),
     };
@@ -62,7 +62,7 @@ pub(super) fn by_level(
         return None;
     }
     let mut all = of_history(history, !given.may_begin_with_values)?.ok()?;
-    // What increments return where they were asked with a number, too.
+    // The counter model decides whether the results of increments are checked.
     match judging.model {
         Some(ModelChoice::Counter | ModelChoice::PlainCounter) if !all.has_additions() => {
             return None;
@@ -76,7 +76,7 @@ pub(super) fn by_level(
     levels.promised = level;
     levels.has_real_time = !given.lacks_real_time;
     let mut judged = of_levels(judging, levels, timeline);
-    // Nothing holds for sure if nobody knows what a transaction read.
+    // No level can be confirmed if the result of some transaction could not be interpreted.
     if let Some(doubt) = history.doubts.first() {
         let may_hold = |finding: &&mut RuleFinding| finding.verdict != Verdict::Invalid;
         for finding in judged.findings.iter_mut().filter(may_hold) {
@@ -86,7 +86,7 @@ pub(super) fn by_level(
     Some(judged)
 }
 
-/// Whether a plain append adds something else than text, so that its key is a list.
+/// Returns whether a plain `append` adds a non-string value, which makes its key a list.
 fn appends_elements(history: &History) -> bool {
     let is_one = |operation: &Operation| {
         history.function(operation) == "append"
@@ -95,13 +95,13 @@ fn appends_elements(history: &History) -> bool {
     history.functions.find("append").is_some() && history.operations.iter().any(is_one)
 }
 
-/// The level that the history's header names.
+/// Returns the isolation level that the history's header declares.
 pub(super) fn promised(history: &History) -> Option<Level> {
     history.header.as_ref()?.extra.get(PROMISES)?.as_str()?.parse().ok()
 }
 
-/// Whether the strict judge of whole stores stands in for the levels, although nobody says that the
-/// store promises as much.
+/// Returns whether the whole-store search would demand strict serializability of transactions,
+/// although the store is not declared to guarantee it.
 pub(super) fn is_judged_too_strictly(
     history: &History,
     judging: &Judging<'_>,
@@ -114,7 +114,7 @@ pub(super) fn is_judged_too_strictly(
         && history.operations.iter().all(is_txn)
 }
 
-/// A store that is not strictly serializable may still keep its promise.
+/// Downgrades violations to unknown, since the store may still satisfy a weaker isolation level.
 pub(super) fn softened(findings: Vec<RuleFinding>) -> Vec<RuleFinding> {
     let soften = |finding: RuleFinding| {
         if finding.verdict != Verdict::Invalid {
@@ -129,8 +129,8 @@ pub(super) fn softened(findings: Vec<RuleFinding>) -> Vec<RuleFinding> {
     findings.into_iter().map(soften).collect()
 }
 
-/// What a history of transactions is worth that was read without anything else in it. `level` is
-/// what the store promises.
+/// Builds the result for checked transactions without a surrounding history. `level` is the
+/// isolation level that the store guarantees.
 pub fn judge_levels(mut levels: Levels, level: Option<Level>) -> Judgement {
     levels.promised = level;
     let findings = findings(&levels, &Timeline::default());
@@ -145,7 +145,7 @@ pub fn judge_levels(mut levels: Levels, level: Option<Level>) -> Judgement {
     }
 }
 
-/// The finding, with the faults that were in force.
+/// Returns the isolation finding, with the faults that were active during a violation.
 fn findings(levels: &Levels, timeline: &Timeline) -> Vec<RuleFinding> {
     let level = levels.promised.or(levels.asked);
     let found = match level {
@@ -171,12 +171,12 @@ fn findings(levels: &Levels, timeline: &Timeline) -> Vec<RuleFinding> {
     let meanwhile =
         (found.verdict == Verdict::Invalid).then(|| in_force(levels, timeline)).flatten();
     let why = if found.verdict == Verdict::Invalid { &[] } else { &levels.open_because[..] };
-    // The message may have said one already.
+    // Skip reasons that the message already contains.
     let why = why.iter().filter(|why| !found.message.contains(*why)).cloned().collect::<Vec<_>>();
     vec![found.with_evidence(meanwhile).with_evidence(open(levels)).with_evidence(why)]
 }
 
-/// Which faults were in force while the violation happened.
+/// Lists the faults that were active during the decisive violation.
 fn in_force(levels: &Levels, timeline: &Timeline) -> Option<String> {
     let (from_ns, to_ns) = levels.decisive()?.span_ns();
     let is_in_force = |injection: &&Injection| {
@@ -190,7 +190,7 @@ fn in_force(levels: &Levels, timeline: &Timeline) -> Option<String> {
     (!names.is_empty()).then(|| format!("faults active at the time: {}", names.join(", ")))
 }
 
-/// `snapshot isolation (si)`.
+/// Formats a level with its abbreviation, such as `snapshot isolation (si)`.
 pub(super) fn named(level: Level) -> String {
     format!("{} ({level})", level.title())
 }
@@ -244,7 +244,7 @@ fn of_nobody(levels: &Levels) -> RuleFinding {
     if levels.holds(Level::READ_COMMITTED) == Some(false) {
         return broken(levels, Level::READ_COMMITTED);
     }
-    // Naming a level does not help where none is decided.
+    // Suggesting `--level` does not help if no level could be decided.
     if let Some(why) = levels.open_because.first()
         && levels.violations.is_empty()
         && levels.strongest.is_empty()
@@ -279,7 +279,8 @@ fn broken(levels: &Levels, level: Level) -> RuleFinding {
         .with_evidence(holding(levels))
 }
 
-/// The transactions, why no order of them is right, and how often it happened.
+/// Lists the anomaly's transactions, why they have no valid order, and how often the anomaly
+/// occurs.
 fn proof(violation: &Violation) -> Vec<String> {
     let others = (violation.others > 0)
         .then(|| format!("the same anomaly occurs in {} more places", violation.others));

@@ -1,5 +1,5 @@
-//! The verdict on a foreign history whose operations have conditions, expiry or ranges, and on one with
-//! fields whose meaning is known but not checked.
+//! Checks external histories whose operations have conditions, expiry or ranges, and those with
+//! fields that are recognised but not checked.
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
@@ -18,8 +18,8 @@ use crate::verdict::Verdict;
 
 const RULE: &str = "interpretation";
 
-/// Checks linearizability with the annotations of the history. `None` if it has none that matter, or if
-/// the model is not that of a key-value store.
+/// Checks linearizability, taking the history's annotations into account. Returns `None` if no
+/// annotation matters, or if the model is not a key-value store.
 pub(super) fn judged(
     history: &History,
     judging: &Judging<'_>,
@@ -30,7 +30,7 @@ pub(super) fn judged(
     let level = promised.level.or_else(|| isolation::promised(history));
     let has_details = annotations.detail_field.is_some();
     let is_lowered = annotations.has_conditions || annotations.multi_key_field.is_some();
-    // Compare-and-sets and transactions have isolation levels as usual.
+    // Plain compare-and-sets and transactions can use the normal isolation checker.
     if !(model.is_register() || model == ModelChoice::Kv)
         || !(has_details || is_lowered && level.is_none())
     {
@@ -62,8 +62,8 @@ pub(super) fn judged(
     Some(Judged { examination, findings, witness, levels: None })
 }
 
-/// Checks each key as a register, and by search where its details matter. A key that is linearizable
-/// without ever expiring needs no search.
+/// Checks each key as a register, and runs the general search only where annotations matter. A key
+/// that is linearizable without ever expiring needs no search.
 fn check_keys(
     history: &History,
     annotations: &Annotations,
@@ -72,7 +72,7 @@ fn check_keys(
     let (mut excusable, mut searched) = (FxHashSet::default(), FxHashSet::default());
     for operation in &history.operations {
         let Some(detail) = annotations.detail(operation) else { continue };
-        // The register knows only some of the reasons for a refusal.
+        // The register model knows only some of the reasons why an operation can be rejected.
         if detail.lifetime_ns.is_some() || operation.outcome == Outcome::Fail {
             excusable.insert(operation.key);
         }
@@ -83,7 +83,7 @@ fn check_keys(
     let registers = check_objects(history, ModelChoice::CasRegister, options);
     let open = registers.iter().filter(|register| register.verdict() != Verdict::Valid);
     searched.extend(open.map(ObjectResult::key).filter(|key| excusable.contains(key)));
-    // Other details only forbid more, and a register's counterexample is the clearer one.
+    // The other annotations only forbid more, and the register's counterexample is clearer.
     for register in registers.iter().filter(|register| register.verdict() == Verdict::Invalid) {
         if !excusable.contains(&register.key()) {
             searched.remove(&register.key());
@@ -94,7 +94,7 @@ fn check_keys(
     }
     let results = search(history, |operation| searched.contains(&operation.key), options);
     if results.len() < registers.len() {
-        // An unknown operation without a key has joined them.
+        // An unsupported operation without a key merged the objects, so search the whole history.
         return search(history, |_| true, options);
     }
     let mut results: FxHashMap<Option<KeyId>, ObjectResult> =
@@ -113,7 +113,7 @@ fn search(
     results.into_iter().map(ObjectResult::Other).collect()
 }
 
-/// Makes a verdict unknown if a field that was not checked could change it.
+/// Downgrades the verdict to unknown if an unchecked field could change it.
 pub(super) fn with_unchecked_fields(
     history: &History,
     given: &FieldNames,
@@ -127,7 +127,7 @@ pub(super) fn with_unchecked_fields(
     };
     let field = annotations.unchecked.iter().find(matters);
     let field = field.map(|field| (field.name.as_str(), field.reason.clone()));
-    // A feed shows the expiry of a key as a delete that no client made.
+    // A change feed reports a key's expiry as a delete that no client issued.
     let is_of_feed = judgement.verdict == Verdict::Invalid
         && judgement.witness.is_none()
         && history.feeds.event_count() > 0

@@ -1,5 +1,5 @@
-//! The rule of linearizability, as one finding for all objects: which is broken first, how many
-//! more are, which could not be judged.
+//! Checks linearizability and summarises the results over all objects: the first violation, the
+//! number of further violations, and the objects that could not be checked.
 
 use std::collections::BTreeMap;
 
@@ -17,58 +17,57 @@ use crate::verdict::Verdict;
 
 const RULE: &str = "linearizability";
 
-/// Undecided objects that are named with their reasons.
+/// Maximum number of undecided objects that are listed with their reasons.
 const UNDECIDED_SHOWN_MAX: usize = 5;
 
-/// How the operations of clients are judged.
+/// Options for checking client operations.
 #[derive(Clone, Copy, Default)]
 pub struct Judging<'a> {
-    /// What the objects promise; `None` for what the header names or, without one, what the
-    /// operations look like.
+    /// The model to check. `None` uses the header's model, or else infers one from the operations.
     pub model: Option<ModelChoice>,
-    /// What it may cost, and on how many threads.
+    /// The search budget and thread count.
     pub options: Options<'a>,
 }
 
-/// Why a history was judged by its model.
+/// How the model for a history was selected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Chosen {
-    /// The user said so.
+    /// The user specified the model.
     Asked,
-    /// The history's header names it.
+    /// The history's header declares the model.
     Declared,
-    /// Its operations look like it.
+    /// The model was inferred from the operations.
     Guessed,
 }
 
-/// What was judged, and how.
+/// The model that a history was checked against, with the result for each object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Examination {
-    /// The model; meaningless if [`Examination::is_external`].
+    /// The model; meaningless if [`ObjectCheckReport::is_external`].
     pub model: ModelChoice,
-    /// Why this one.
+    /// How the model was selected.
     pub chosen: Chosen,
-    /// Every object: its name, if it has one, and what was found out.
+    /// The result for each object.
     pub objects: Vec<ObjectResult>,
-    /// How many objects each algorithm decided, or was the last to try.
+    /// For each algorithm, the number of objects that it decided or was the last to attempt.
     pub algorithms: BTreeMap<&'static str, usize>,
 }
 
 impl Examination {
-    /// The line about further objects with a violation.
+    /// Formats the evidence line that counts the other invalid objects.
     pub(super) fn not_valid(&self, others: usize) -> String {
         let verb = if others == 1 { "is" } else { "are" };
         format!("{others} more of the {} {verb} also invalid", self.counted())
     }
 
-    /// Judges the objects of a history.
+    /// Selects a model and checks every object of `history` against it.
     pub fn of(history: &History, judging: &Judging<'_>) -> Examination {
         let (model, chosen) = chosen(history, judging.model);
         let objects = check_objects(history, model, &judging.options);
         Examination::with_objects(history, model, chosen, objects)
     }
 
-    /// Of objects that have been checked.
+    /// Builds a report from objects that have already been checked.
     pub(super) fn with_objects(
         history: &History,
         model: ModelChoice,
@@ -85,19 +84,20 @@ impl Examination {
         Examination { model, chosen, objects, algorithms }
     }
 
-    /// Of transactions, which are no objects: isolation levels are judged of all together.
+    /// Builds a report without objects, for transactions, whose isolation levels are checked all
+    /// together.
     pub(super) fn of_transactions(judging: &Judging<'_>) -> Examination {
         let chosen = if judging.model.is_some() { Chosen::Asked } else { Chosen::Declared };
         let algorithms = BTreeMap::from([("isolation levels", 1)]);
         Examination { model: ModelChoice::Kv, chosen, objects: Vec::new(), algorithms }
     }
 
-    /// Whether an [`ExternalModel`](crate::model::ExternalModel) has judged.
+    /// Returns whether an [`ExternalModel`](crate::model::ExternalModel) was used.
     pub fn is_external(&self) -> bool {
         self.algorithms.contains_key(EXTERNAL_ALGORITHM)
     }
 
-    /// An object as a sentence names it: "key `k3`", "queue `q`", "the register".
+    /// Names an object for a message, such as "key `k3`", "queue `q`" or "the register".
     pub fn name(&self, history: &History, object: &ObjectResult) -> String {
         if self.is_external() {
             let name = object.name(history);
@@ -117,7 +117,7 @@ impl Examination {
         self.objects.iter().filter(move |object| object.verdict() == verdict)
     }
 
-    /// `79 keys`, `3 objects`.
+    /// Formats the number of objects, such as `79 keys` or `3 objects`.
     pub(super) fn counted(&self) -> String {
         let noun = match self.model {
             _ if self.is_external() => "partitions",
@@ -128,7 +128,7 @@ impl Examination {
     }
 }
 
-/// The model by which a history is judged, and why.
+/// Selects the requested model, or else the declared one, or else an inferred one.
 pub(super) fn chosen(history: &History, asked: Option<ModelChoice>) -> (ModelChoice, Chosen) {
     match (asked, ModelChoice::declared(history)) {
         (Some(model), _) => (model, Chosen::Asked),
@@ -137,7 +137,7 @@ pub(super) fn chosen(history: &History, asked: Option<ModelChoice>) -> (ModelCho
     }
 }
 
-/// The findings, at most one per verdict, and the proof of the violation that was certain first.
+/// Returns at most one finding per verdict, and the witness of the earliest certain violation.
 pub(super) fn findings(
     history: &History,
     examination: &Examination,
@@ -156,7 +156,8 @@ pub(super) fn findings(
     (findings_with_witness(history, examination, witness.as_ref(), promise), witness)
 }
 
-/// The findings where the witness is known. `promise` is what valid objects are.
+/// Builds the findings for a known witness. `guarantee` describes valid objects, such as
+/// "linearizable".
 pub(super) fn findings_with_witness(
     history: &History,
     examination: &Examination,
@@ -183,7 +184,7 @@ fn broken(witness: &Witness, examination: &Examination) -> RuleFinding {
         )
 }
 
-/// Which objects could not be judged, and why.
+/// Lists the objects that could not be checked, with the reasons.
 pub(super) fn undecided(
     rule: &str,
     history: &History,
@@ -206,7 +207,7 @@ pub(super) fn undecided(
     Some(RuleFinding::new(rule, Verdict::Unknown, first).with_evidence(evidence))
 }
 
-/// Said only if it is so of every object; what holds beside a violation or a doubt is left out.
+/// Returns the finding for a history in which every object is valid, and otherwise `None`.
 fn holds(examination: &Examination, promise: &str) -> Option<RuleFinding> {
     let all_valid = examination.objects.iter().all(|object| object.verdict() == Verdict::Valid);
     let message = match &examination.objects[..] {

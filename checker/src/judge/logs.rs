@@ -1,6 +1,7 @@
-//! What the nodes say of themselves: lines that they must never log, and two leaders of one term.
+//! Checks the node logs for forbidden messages and for two leaders in one term.
 //!
-//! Only lines that a person has named are here, so that a store is held to its own words alone.
+//! Only log patterns that the user configured are considered, so a store is held only to what it
+//! reports about itself.
 
 use std::collections::BTreeMap;
 
@@ -12,21 +13,20 @@ use crate::history::History;
 use crate::history::logged::Logged;
 use crate::seconds::seconds;
 
-/// The rule of lines that no node may log.
+/// Name of the rule that forbids certain log messages.
 pub const RULE: &str = "log";
 const RULE_OF_LEADERS: &str = "leaders";
 
-/// Longest line of a log in a sentence, in characters; the evidence has more of it.
+/// Maximum length of a log line in a message, in characters. The evidence shows more.
 const LINE_CHARS_MAX: usize = 120;
 const EVIDENCE_CHARS_MAX: usize = 1_000;
 
-/// Longest name of a group, in characters.
+/// Maximum length of a replication group's name, in characters.
 const GROUP_CHARS_MAX: usize = 40;
 
-/// Most lines of evidence.
 const EVIDENCE_MAX: usize = 10;
 
-/// At most one finding of lines that no node may log, and one of leaders.
+/// Returns at most one finding for forbidden messages and one for conflicting leaders.
 pub(super) fn findings(history: &History, timeline: &Timeline) -> Vec<RuleFinding> {
     let never = never(history, timeline);
     let leaders = leaders(history);
@@ -39,7 +39,7 @@ pub(super) fn findings(history: &History, timeline: &Timeline) -> Vec<RuleFindin
     never.into_iter().chain(leaders).collect()
 }
 
-/// Two leaders of one term that do not decide.
+/// Describes the leader conflicts that do not affect the verdict.
 pub(super) fn notes(history: &History) -> Option<String> {
     let leaders = leaders(history);
     let mut beside = leaders.iter().filter(|two| !two.decides);
@@ -55,7 +55,7 @@ pub(super) fn notes(history: &History) -> Option<String> {
     ))
 }
 
-/// What no node may log, and a node did.
+/// Reports the forbidden messages that nodes logged.
 fn never(history: &History, timeline: &Timeline) -> Option<RuleFinding> {
     let mut said = Vec::new();
     for mark in &history.marks {
@@ -69,7 +69,7 @@ fn never(history: &History, timeline: &Timeline) -> Option<RuleFinding> {
                     && !served_between(timeline, &node, (at_ns, exit.time_ns))
             })
         };
-        // It gave up because of a fault, and said so.
+        // The message is excused if a fault caused the node to exit.
         let is_explained = may_end && ended();
         if !is_explained && !never_started(&node, timeline) {
             said.push((node, at_ns, line));
@@ -87,7 +87,7 @@ fn never(history: &History, timeline: &Timeline) -> Option<RuleFinding> {
     Some(RuleFinding::broken(RULE, Class::Safety, message).with_evidence(evidence))
 }
 
-/// Whether a node became ready between two moments: it is another process then.
+/// Returns whether the node became ready within the interval, which means that it is a new process.
 fn served_between(timeline: &Timeline, node: &str, (from_ns, to_ns): (u64, u64)) -> bool {
     timeline.readiness.iter().any(|readiness| {
         readiness.node == node && readiness.ok && (from_ns..to_ns).contains(&readiness.time_ns)
@@ -117,8 +117,8 @@ impl TwoLeaders {
     }
 }
 
-/// Each term with two leaders, once. A node that says the same again, after a restart or because its
-/// log is written anew, says nothing more.
+/// Returns each term with two leaders, once. A node that repeats its claim, after a restart or
+/// because its log was rewritten, is not a conflict.
 fn leaders(history: &History) -> Vec<TwoLeaders> {
     let mut first: BTreeMap<(Option<String>, u64), (String, u64, bool)> = BTreeMap::new();
     let mut found = Vec::new();

@@ -1,5 +1,5 @@
-//! The rule that every word of the harness can be read: an exit, a stage or an end that cannot may
-//! have been the finding that decides.
+//! Checks that every harness event can be parsed, because an unreadable exit, fault stage or end
+//! event might have decided the verdict.
 
 use crate::finding::RuleFinding;
 use crate::history::History;
@@ -8,7 +8,7 @@ use crate::verdict::Verdict;
 
 const RULE: &str = "marks";
 
-/// At most one finding, which names the first such line.
+/// Returns a finding that names the first unreadable event, if there is one.
 pub(super) fn finding(header: &Header, history: &History) -> Option<RuleFinding> {
     let mut unreadable = history.marks.iter().filter(|mark| mark.is_unreadable(&header.requested));
     let first = unreadable.next()?;

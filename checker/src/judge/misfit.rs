@@ -1,7 +1,7 @@
-//! A guessed model accuses a store only if the history fits it.
+//! Prevents false positives from a guessed model that does not fit the history.
 //!
-//! If reads return values and none of them resembles anything that was written, the functions probably mean
-//! something else than their names say: a `write` that inserts, or a `read` that lists.
+//! If reads return values and none resembles anything that was written, the function names are
+//! probably misleading: for example, `write` inserts and `read` lists.
 
 use rustc_hash::FxHashSet;
 
@@ -19,17 +19,17 @@ use crate::verdict::Verdict;
 
 const RULE: &str = "interpretation";
 
-/// Longest value in a message, in characters.
+/// Maximum length of a value in a message, in characters.
 const SHOWN_CHARS_MAX: usize = 40;
 
-/// The kind of a value. Values of one kind resemble each other.
+/// The JSON type of a value. Values of the same shape resemble each other.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Shape {
     Number,
     Boolean,
     Text,
     List,
-    /// With its first field.
+    /// An object, identified by the name of its first field.
     Record(String),
 }
 
@@ -45,18 +45,20 @@ impl Shape {
     }
 }
 
-/// The reads of a history, compared with its writes.
+/// How well the values read in a history match the shapes of the values written.
 #[derive(Default)]
 struct Fit {
-    /// The indices of the reads whose values resemble no write.
+    /// Indices of the reads whose values resemble no write.
     misfits: Vec<usize>,
-    /// Those of the reads of an empty list, which is nothing to one model and a value to another.
+    /// Indices of the reads of an empty list, which some models treat as null and others as a
+    /// value.
     empty_lists: Vec<usize>,
     n_fitting: usize,
     n_empty: usize,
 }
 
-/// What an operation wrote, and what an addition returned, which may be the element.
+/// Returns the value that an operation wrote and, for an add or enqueue, its result, which may be
+/// the element.
 fn written(history: &History, operation: &Operation) -> [Option<ValueId>; 2] {
     match history.function(operation) {
         "write" => [Some(operation.argument), None],
@@ -95,7 +97,8 @@ impl Fit {
         fit
     }
 
-    /// A read of nothing fits every model, so a single odd value beside such reads is a violation.
+    /// Returns whether the model is plausible. Empty reads fit every model, so a single misfit
+    /// among them counts as a violation rather than as a wrong guess.
     fn holds(&self) -> bool {
         self.n_fitting > 0
             || self.misfits.is_empty()
@@ -103,8 +106,9 @@ impl Fit {
     }
 }
 
-/// Makes the violation of a guessed model unknown if no reading of the file fits that model. A violation
-/// that needs none of the odd reads stays one. `judged` checks another history in the same way.
+/// Downgrades a violation of a guessed model to unknown if no interpretation of the file fits that
+/// model. A violation that remains without the misfit reads is kept. `check` checks a modified
+/// history.
 pub(super) fn unless_misfit(
     all: &Interpretations,
     judgement: Judgement,
@@ -115,7 +119,7 @@ pub(super) fn unless_misfit(
         || [ModelChoice::Set, ModelChoice::Queue].iter().any(|known| known.noun() == model.noun());
     let readings = || std::iter::once(&all.main).chain(&all.others);
     let is_unwrapped = |reading: &&Interpretation| reading.flags.contains(&Spellings::Alike.flag());
-    // Taking layers off some reads and not off others explains nothing.
+    // An interpretation that unwraps values counts only if it makes every read fit.
     let fits = |reading: &Interpretation| match Fit::new(&reading.history, model) {
         fit if is_unwrapped(&reading) => fit.misfits.is_empty(),
         fit => fit.holds(),
@@ -159,7 +163,7 @@ pub(super) fn unless_misfit(
     Judgement { verdict: Verdict::Unknown, findings, witness: None, notes: rest.notes, ..judgement }
 }
 
-/// Whether these reads return lists of nothing but values that a `write` was given.
+/// Returns whether these reads return lists that contain only arguments of `write`.
 fn lists_written_values(history: &History, reads: &[usize]) -> bool {
     let writes = history.operations.iter().filter(|operation| operation.f == Function::Write);
     let written: FxHashSet<Value> =

@@ -1,4 +1,5 @@
-//! Several workloads side by side: each is judged by its own model, and the worst answer counts.
+//! Checks histories in which several workloads ran concurrently. Each workload is checked against
+//! its own model, and the worst verdict counts.
 
 use std::borrow::Cow;
 
@@ -14,11 +15,11 @@ use crate::verdict::Verdict;
 
 const RULE: &str = "workloads";
 
-/// Longest reason in a sentence, in characters.
+/// Maximum length of a reason in a note, in characters.
 const REASON_CHARS_MAX: usize = 200;
 
-/// What the clients of all workloads saw; `None` if there is only one. A model that somebody asks for is
-/// that of the first, unless another one has it anyway.
+/// Checks each workload separately, or returns `None` if there is only one. A requested model
+/// applies to the workload that already has it, or else to the first.
 pub(super) fn judged(
     history: &History,
     judging: &Judging<'_>,
@@ -49,25 +50,25 @@ pub(super) fn judged(
         }
     }
     let findings = merged(&mut all);
-    // The first of the worst, so that its proof is what is shown.
+    // Pick the first workload with the worst verdict; its witness is the one shown.
     let place = (0..all.len()).max_by_key(|place| (all[*place].1.verdict(), usize::MAX - place))?;
     let (_, main) = all.swap_remove(place);
     Some(Judged { findings, ..main })
 }
 
-/// Whether several workloads ran side by side.
+/// Returns whether several workloads ran concurrently.
 pub(super) fn has_workloads(history: &History) -> bool {
     history.header.as_ref().is_some_and(|header| header.extra.contains_key(PARTS))
 }
 
-/// The findings of all workloads, each with its name. Those that hold are one.
+/// Prefixes each finding with its workload's name, and merges those of valid workloads into one.
 fn merged(all: &mut [(Part, Judged)]) -> Vec<RuleFinding> {
     let mut findings = Vec::new();
     let mut holds = Vec::new();
     for (Part { workload, unpromised, .. }, judged) in all {
         let is_broken = judged.findings.iter().any(|finding| finding.verdict == Verdict::Invalid);
         if *unpromised && is_broken {
-            // It has no proof to show, as nothing is wrong with it.
+            // The store makes no guarantee for this workload, so there is no violation to show.
             (judged.witness, judged.levels) = (None, None);
         }
         let is_valid = judged.findings.iter().all(|finding| finding.verdict == Verdict::Valid);
@@ -105,7 +106,7 @@ fn merged(all: &mut [(Part, Judged)]) -> Vec<RuleFinding> {
     findings
 }
 
-/// Which workloads were left out.
+/// Returns a note for each workload that was skipped.
 pub(super) fn notes(history: &History) -> impl Iterator<Item = String> {
     left_out(history).into_iter().map(|left| {
         let reason = visible(&left.reason, REASON_CHARS_MAX);
@@ -116,7 +117,8 @@ pub(super) fn notes(history: &History) -> impl Iterator<Item = String> {
     })
 }
 
-/// The history that was examined: of several workloads, the one whose answer counts.
+/// Returns the history that `report` covers: with several workloads, the one that decided the
+/// verdict.
 pub fn examined<'a>(history: &'a History, examination: &Examination) -> Cow<'a, History> {
     let parts = history.header.as_ref().and_then(parts).unwrap_or_default();
     let mut all = parts.iter().map(|part| part.of(history));

@@ -1,8 +1,9 @@
-//! One history, one judgement: every rule that applies, merged by the order of [`Verdict`].
+//! Checks a history against every applicable rule and merges the findings in the order of
+//! [`Verdict`].
 //!
-//! Each rule is a file and knows nothing of the others; [`timeline`] is what they share. A
-//! judgement is a pure function of the history and of what else was at hand, so that a run, a later
-//! `squall check` and another machine give the same one, byte for byte.
+//! Each rule lives in its own file, independent of the others; they share only the [`timeline`].
+//! The result is a pure function of the history and the node traces, so the run itself, a later
+//! `squall check` and another machine all produce the same bytes.
 
 pub mod account;
 mod balances;
@@ -59,17 +60,17 @@ use crate::trace::raft::RaftRules;
 use crate::transactions::{Isolation, Level, Levels, Order};
 use crate::verdict::Verdict;
 
-/// What was at hand beside the history.
+/// The node traces, if they are available in addition to the history.
 #[derive(Debug, Clone, Copy)]
 pub enum Traces<'a> {
-    /// The run folder, with the nodes' traces if they wrote any.
+    /// The run directory is available, with the node traces if any were written.
     AtHand(&'a NodeTraces),
-    /// Only the history.
+    /// Only the history is available.
     Missing,
 }
 
 impl<'a> Traces<'a> {
-    /// The rules on Raft traces, if there are any.
+    /// Returns the Raft trace checker, if there are Raft traces.
     fn raft(self) -> Option<&'a RaftRules> {
         match self {
             Traces::AtHand(at_hand) => at_hand.raft(),
@@ -78,51 +79,51 @@ impl<'a> Traces<'a> {
     }
 }
 
-/// What a history is worth, and why.
+/// The verdict on a history, with the findings that support it.
 #[derive(Debug, Clone)]
 pub struct Judgement {
-    /// The verdict over all rules. Of an interrupted run: over the prefix that was recorded.
+    /// The merged verdict of all rules. For an interrupted run it covers the recorded prefix.
     pub verdict: Verdict,
-    /// Whether a person ended the run early.
+    /// Whether the user interrupted the run.
     pub interrupted: bool,
-    /// What the rules found, strongest first; rules that have nothing to say are absent.
+    /// The findings, most severe first. Rules with nothing to report are absent.
     pub findings: Vec<RuleFinding>,
-    /// How the operations of clients were judged, object by object.
+    /// The model that was used, and the result for each object.
     pub examination: Examination,
-    /// The proof, if clients saw what must never be seen. What only traces show is proved by its
-    /// finding's evidence.
+    /// The proof of a violation that clients observed. A violation seen only in traces has its
+    /// proof in the finding's evidence instead.
     pub witness: Option<Witness>,
-    /// The isolation levels, if clients did transactions.
+    /// The isolation levels, if the history consists of transactions.
     pub levels: Option<Levels>,
-    /// What a reader must know to weigh the verdict, one sentence each.
+    /// Caveats that qualify the verdict, one sentence each.
     pub notes: Vec<String>,
 }
 
 impl Judgement {
-    /// The finding that decided the verdict, if any rule had something to say.
+    /// Returns the finding that decided the verdict, or `None` if there are no findings.
     pub fn decisive(&self) -> Option<&RuleFinding> {
         self.findings.first()
     }
 }
 
-/// Judges a history by every rule that applies to it.
+/// Checks a history against every applicable rule, with default options.
 pub fn judge(history: &History, traces: Traces<'_>) -> Judgement {
     judge_with(history, traces, &Judging::default())
 }
 
-/// [`judge`] by a model and within a budget.
+/// Like [`check_history`], but with an explicit model and search budget.
 pub fn judge_with(history: &History, traces: Traces<'_>, judging: &Judging<'_>) -> Judgement {
     judge_promised(history, traces, judging, Promised::default())
 }
 
-/// What is known of a store beside its history.
+/// Facts about the store and the file that the history itself does not record.
 #[derive(Debug, Clone, Copy, Default)]
 struct Promised {
-    /// The isolation level of its transactions, where the header does not name it.
+    /// The isolation level that the user specified. It takes precedence over the header.
     level: Option<Level>,
-    /// Whether nobody knows what it held before the first operation.
+    /// Whether the store's contents before the first operation are unknown.
     may_begin_with_values: bool,
-    /// Whether the file lacks the times that would order its operations in real time.
+    /// Whether the file lacks the timestamps needed to order its operations in real time.
     lacks_real_time: bool,
 }
 
@@ -138,7 +139,7 @@ fn judge_promised(
     with_all_rules(history, &timeline, traces, judged)
 }
 
-/// What the clients of one workload saw, judged by what it promises.
+/// Checks the client operations of one workload against its consistency model.
 fn what_clients_saw(
     history: &History,
     judging: &Judging<'_>,
@@ -150,7 +151,8 @@ fn what_clients_saw(
     }
     let by_level = || isolation::by_level(history, judging, promised, timeline);
     let at_once = || as_one_store(history, judging, promised);
-    // Of lists the levels name the anomaly, and know that a list may not have begun empty.
+    // For lists, prefer the isolation checker: it names the anomaly and allows non-empty initial
+    // lists.
     let judged = match judging.model {
         Some(ModelChoice::Kv) if has_lists(history) => by_level().map(|judged| {
             let is_open = judged.levels.as_ref().is_some_and(|levels| !levels.undecided.is_empty());
@@ -174,14 +176,16 @@ fn what_clients_saw(
     {
         return judged;
     }
-    // What no fork explains may break the level that forbids forks.
+    // A history that the long-fork check cannot decide may still violate prefix consistency, the
+    // level that forbids long forks.
     let level = Some(Level { isolation: Isolation::Prefix, order: Order::Free });
     let judging = Judging { model: None, ..*judging };
     let by_level = isolation::by_level(history, &judging, Promised { level, ..promised }, timeline);
     by_level.filter(|judged| judged.verdict() == Verdict::Invalid).unwrap_or(judged)
 }
 
-/// What the clients saw, with everything else that is known of a history.
+/// Combines the result for the client operations with all other rules: traces, feeds, crashes,
+/// logs, liveness and vacuity.
 fn with_all_rules(
     history: &History,
     timeline: &Timeline,
@@ -220,18 +224,18 @@ fn with_all_rules(
             if ending::complete(timeline) {
                 findings.extend(account.findings());
                 findings.extend(rare::no_election(header, timeline, traces.raft()));
-                // A violation needs no qualification.
+                // Coverage caveats are irrelevant once a violation is found.
                 if findings.iter().all(|finding| finding.verdict != Verdict::Invalid) {
                     notes.splice(..0, account.notes());
                 }
             } else if ending::interrupted(timeline) {
-                // What is missing may just not have come yet, but a prefix in which nothing
-                // concludes proves nothing either.
+                // An interrupted run may simply not have gathered its evidence yet, but a prefix
+                // without any conclusive operation is still vacuous.
                 findings.extend(vacuity::of_nothing(history));
             }
         }
     }
-    // Stable: among equals, the order of the rules above.
+    // The sort is stable, so equal verdicts keep the order of the rules above.
     findings.light_sort_by_key(|finding| std::cmp::Reverse(finding.verdict));
     Judgement {
         verdict: Verdict::merge(findings.iter().map(|finding| finding.verdict)),
@@ -244,14 +248,14 @@ fn with_all_rules(
     }
 }
 
-/// Whether transactions are strictly serializable, and no weaker level was asked for.
+/// Returns whether strict serializability holds and no weaker level was specified.
 fn is_strict(levels: &Levels) -> bool {
     let strict = Level::STRICT_SERIALIZABLE;
     levels.holds(strict) == Some(true)
         && levels.promised.or(levels.asked).is_none_or(|level| level == strict)
 }
 
-/// What clients saw, judged.
+/// The result of checking only the client operations, before the other rules apply.
 struct Judged {
     examination: Examination,
     findings: Vec<RuleFinding>,
@@ -265,14 +269,15 @@ impl Judged {
     }
 }
 
-/// Most operations of a history of which all orders of a whole store are searched first.
+/// Maximum history size for which a linearizability search over the whole store is tried first.
 const OPERATIONS_OF_ONE_STORE_MAX: usize = 1_000;
 
-/// Configurations of that search: some milliseconds.
+/// Budget of the whole-store search, in configurations. It takes a few milliseconds.
 const CONFIGURATIONS_OF_ONE_STORE_MAX: u64 = 20_000;
 
-/// The answer of the model that a person named for transactions, if it comes at once: its witness
-/// and its proof are the smallest. Else the judge of levels is asked for the same promise.
+/// Tries a short linearizability search over the whole store if the user chose the `kv` model,
+/// because that gives the smallest witness. On `None`, the isolation checker checks the same
+/// guarantee.
 fn as_one_store(history: &History, judging: &Judging<'_>, promised: Promised) -> Option<Judged> {
     let is_asked = judging.model == Some(ModelChoice::Kv)
         && promised.level.is_none()
@@ -286,7 +291,7 @@ fn as_one_store(history: &History, judging: &Judging<'_>, promised: Promised) ->
     (!is_open).then_some(judged)
 }
 
-/// Judges objects by what their model promises.
+/// Checks each object against its model.
 fn by_model(history: &History, judging: &Judging<'_>, promised: Promised) -> Judged {
     let examination = Examination::of(history, judging);
     let (findings, witness) = if crate::siblings::applies(history.header.as_ref()) {
@@ -303,7 +308,7 @@ fn by_model(history: &History, judging: &Judging<'_>, promised: Promised) -> Jud
     Judged { examination, findings, witness, levels: None }
 }
 
-/// Whether what the online check saw, if it saw anything, is among these findings.
+/// Returns whether `findings` confirm the violation that the online checker reported.
 fn confirmed(
     timeline: &Timeline,
     traces: Traces<'_>,

@@ -1,8 +1,9 @@
-//! Plain reads and writes at an isolation level: each is a transaction of one step.
+//! Checks plain reads and writes at an isolation level, treating each as a single-operation
+//! transaction.
 //!
-//! A linearizable history has every level, since linearizability is local (Herlihy and Wing 1990) and
-//! no level asks for more of single steps. So where the levels' judge gives up, that answer is
-//! taken.
+//! A linearizable history satisfies every level, because linearizability is local (Herlihy and
+//! Wing 1990) and no level demands more of single operations. So the linearizability check serves
+//! as a fallback when the isolation checker cannot decide.
 
 use rustc_hash::FxHashSet;
 
@@ -17,8 +18,7 @@ use crate::model::ModelChoice;
 use crate::transactions::{Level, Levels, Options, Order, of_operations};
 use crate::verdict::Verdict;
 
-/// Judges operations at this level. `None` if they are objects that their own model judges, and
-/// nobody but the header names a level.
+/// Checks plain operations at `level`. Returns `None` if their own model should check them instead.
 pub(super) fn by_level(
     history: &History,
     judging: &Judging<'_>,
@@ -38,7 +38,8 @@ pub(super) fn by_level(
     if history.operations.is_empty() {
         return None;
     }
-    // Linearizability is the same for single steps, and registers have a judge of their own.
+    // For single operations, strict serializability is linearizability, and registers have a
+    // dedicated checker.
     let is_strict = level == Level::STRICT_SERIALIZABLE;
     let is_of_registers = |operation: &Operation| !matches!(operation.f, Function::Other(_));
     let has_times = !given.lacks_real_time;
@@ -61,10 +62,10 @@ pub(super) fn by_level(
     }))
 }
 
-/// The answer of the levels' judge.
+/// Runs the isolation checker with each operation as a transaction.
 ///
 /// # Errors
-/// If it has none: why, lower case, without a full stop.
+/// Returns the reason (lower case, no full stop) if the level cannot be decided.
 fn judged(
     history: &History,
     judging: &Judging<'_>,
@@ -90,7 +91,7 @@ fn judged(
         if finding.verdict != Verdict::Valid {
             continue;
         }
-        // Nothing is valid if nobody knows what an operation did.
+        // The history cannot be valid if some operation could not be interpreted.
         match history.doubts.first() {
             Some(doubt) => {
                 *finding = RuleFinding::new(RULE, Verdict::Unknown, doubt.reason.clone());
@@ -113,7 +114,7 @@ fn silent(n_silent: usize) -> Option<String> {
     ))
 }
 
-/// Nobody can tell, and this is why.
+/// Builds a result with an unknown verdict and `message` as the reason.
 fn unknown(judging: &Judging<'_>, message: String) -> Judged {
     Judged {
         examination: Examination::of_transactions(judging),
@@ -123,7 +124,7 @@ fn unknown(judging: &Judging<'_>, message: String) -> Judged {
     }
 }
 
-/// The answer for a history that is linearizable.
+/// Returns a valid result if the history is linearizable, which implies `level`.
 fn by_linearizability(history: &History, judging: &Judging<'_>, level: Level) -> Option<Judged> {
     if !clients_pause(history) {
         return None;
@@ -135,8 +136,8 @@ fn by_linearizability(history: &History, judging: &Judging<'_>, level: Level) ->
     is_valid.then_some(Judged { examination, findings, witness: None, levels: None })
 }
 
-/// Whether time passes between the operations of each client. Linearizability takes an operation that
-/// begins at the moment at which another one ends for one at the same time.
+/// Returns whether clocks are exact and no client invokes an operation at the instant its previous
+/// one completes. Linearizability would treat such operations as concurrent, losing session order.
 fn clients_pause(history: &History) -> bool {
     let ends: FxHashSet<(u64, u64)> = history
         .operations

@@ -1,16 +1,17 @@
-//! Rare states that a run must have reached to prove something: an election after a leader was
-//! taken away, and a success after a retry.
+//! Checks that a run reached two rare states: an election after the leader became unavailable, and
+//! a success after a retry.
 //!
-//! Source: evidence-fuzzing §4.3, reading 6, and §6: a client that never succeeded after a timeout
-//! hid three bugs, and "at least one operation succeeded after a retry" would have shown it.
+//! Source: evidence-fuzzing §4.3, reading 6, and §6. A client that never succeeded after a timeout
+//! hid three bugs, which "at least one operation succeeded after a retry" would have revealed.
 //!
-//! What a run must record: the marks of faults with `resolved.resolved.state` (`down`, `paused`,
-//! `cuts`), as all do, and `resolved.beat.on_ms` of one that comes and goes, which is how long it
-//! is there at a time; who led the traces of Raft nodes say, so other systems are not asked. A
-//! workload whose policy retries says `"retries": true` in the header, and the
-//! [`Finding::Counters`](crate::history::mark::Finding::Counters) of `clients` then hold
-//! `retried_ok`, the number of operations that succeeded after more than one attempt. Where the
-//! counter is absent, nothing is said.
+//! The election check needs each fault's `resolved.resolved.state` (`down`, `paused`, `cuts`) and,
+//! for an intermittent fault, `resolved.beat.on_ms`, the length of one active period. It takes the
+//! leader from Raft traces, so it does not apply to other systems.
+//!
+//! The retry check needs `"retries": true` in the header and `retried_ok`, the number of operations
+//! that succeeded after more than one attempt, in the
+//! [`Finding::Counters`](crate::history::mark::Finding::Counters) of `clients`. Without that
+//! counter it reports nothing.
 
 use serde_json::Value;
 
@@ -23,10 +24,12 @@ use crate::trace::raft::RaftRules;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// How many election timeouts a leader must be away before another one is due.
+/// Number of election timeouts for which a leader must be unavailable before an election is
+/// expected.
 const ELECTION_TIMEOUTS: u64 = 2;
 
-/// A leader was taken away, the others were together, and nobody was elected.
+/// Reports a run in which a fault removed the leader and left a connected majority, yet no leader
+/// was elected.
 pub(super) fn no_election(
     header: &Header,
     timeline: &Timeline,
@@ -39,7 +42,7 @@ pub(super) fn no_election(
         let (began_ns, ended_ns) = (injection.applied_ns?, injection.heal_asked_ns?);
         let effect = effect(injection)?;
         let leader = raft.leader_at(origin_ns.saturating_add(began_ns))?;
-        // Of a fault that comes and goes the longest time in one piece counts.
+        // For an intermittent fault, only one continuous active period counts.
         let lasted_ns =
             ended_ns.saturating_sub(began_ns).min(beat_ns(injection).unwrap_or(u64::MAX));
         takes_away(
@@ -56,7 +59,7 @@ pub(super) fn no_election(
     (!was_elected).then(|| without_election(injection, leader))
 }
 
-/// How long a fault that comes and goes is there at a time.
+/// Returns the length of one active period of an intermittent fault.
 pub(super) fn beat_ns(injection: &Injection) -> Option<u64> {
     let on_ms = injection.resolved.as_ref()?.get("beat")?.get("on_ms")?.as_u64()?;
     Some(on_ms.saturating_mul(NS_PER_MS))
@@ -70,8 +73,8 @@ fn without_election(injection: &Injection, leader: &str) -> RuleFinding {
     vacuous(RULE, &message, "give the election more time with a longer `--fault-for`")
 }
 
-/// Whether a fault kills this leader, or keeps it from a majority for long, and leaves one that can
-/// elect another.
+/// Returns whether a fault kills `leader`, or pauses or isolates it for long, while leaving a
+/// majority that can elect a successor.
 fn takes_away(header: &Header, effect: &Effect, leader: &str, is_long: bool) -> bool {
     let is_listed = |nodes: &[String]| nodes.iter().any(|node| node == leader);
     let cut_off = |node: &&String| {
@@ -88,7 +91,7 @@ fn takes_away(header: &Header, effect: &Effect, leader: &str, is_long: bool) -> 
     is_away && majority_together(&header.nodes, std::slice::from_ref(effect))
 }
 
-/// The workload's policy retries, faults were injected, and no retry was ever answered.
+/// Returns a message if retries were enabled and faults injected, but no retry succeeded.
 pub(super) fn no_success_after_a_retry(header: &Header, timeline: &Timeline) -> Option<String> {
     let retries = header.extra.get("retries").and_then(Value::as_bool).unwrap_or(false);
     let retried_ok = timeline.counters.get("clients")?.get("retried_ok")?;

@@ -1,5 +1,5 @@
-//! Notes on how far the faults of a run reached: beyond what the system claims to survive, or not
-//! as far as the machine, or its clocks.
+//! Builds notes on the limits of a run's faults: those outside the system's fault model, those that
+//! the machine could not inject, slow heals, and clocks that faults did not affect.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +9,13 @@ use crate::history::History;
 use crate::history::mark::{LEFT_OUT, OUTSIDE_THE_FAULT_MODEL, UNMOVED_DEADLINE};
 use crate::seconds::seconds;
 
-/// Longest name in a sentence, in characters.
+/// Maximum length of a name in a note, in characters.
 const NAME_CHARS_MAX: usize = 40;
-/// Longest reason of a refusal in a sentence: a path and what the kernel said of it.
+/// Maximum length of the reason for skipping a fault: enough for a path and the kernel's error.
 const REASON_CHARS_MAX: usize = 300;
 
-/// A sentence if faults were asked for that the system does not claim to survive: what then breaks
-/// surprises nobody.
+/// Returns a note if the run requested faults that the system does not claim to tolerate, so that
+/// violations are to be expected.
 pub(super) fn outside_the_fault_model(history: &History) -> Option<String> {
     let header = history.header.as_ref()?;
     let listed = header.extra.get(OUTSIDE_THE_FAULT_MODEL)?.as_array()?;
@@ -26,8 +26,8 @@ pub(super) fn outside_the_fault_model(history: &History) -> Option<String> {
     })
 }
 
-/// A sentence for each reason by which the machine refused faults that were asked for: the verdict
-/// says nothing of them.
+/// Returns one note per reason for which the machine could not inject requested faults. The verdict
+/// does not cover those faults.
 pub(super) fn left_out(history: &History) -> Vec<String> {
     let Some(header) = history.header.as_ref() else {
         return Vec::new();
@@ -45,10 +45,10 @@ pub(super) fn left_out(history: &History) -> Vec<String> {
     by_reason.into_iter().map(sentence).collect()
 }
 
-/// Longer than this no ordinary heal takes.
+/// Duration above which a heal is reported as unusually slow.
 const SLOW_HEAL_NS: u64 = 10_000_000_000;
 
-/// A sentence if healing a fault took so long that the run lasted longer than planned.
+/// Returns a note if a heal took so long that the run lasted longer than planned.
 pub(super) fn slow_to_heal(timeline: &Timeline) -> Option<String> {
     let took_ns = |injection: &Injection| {
         injection
@@ -65,8 +65,8 @@ pub(super) fn slow_to_heal(timeline: &Timeline) -> Option<String> {
     ))
 }
 
-/// A sentence if a node waited until a time of its moved clock, and the kernel compared that time with
-/// the true clock. Such a wait is too long or too short by the fault's offset.
+/// Returns a note if a node waited for a deadline on its shifted clock, which the kernel compared
+/// with the real clock. Such a wait is off by the fault's offset.
 pub(super) fn unmoved_deadline(history: &History) -> Option<String> {
     let line = history.harness_lines(UNMOVED_DEADLINE).next()?;
     let [node, call] = ["node", "call"]
@@ -78,8 +78,8 @@ pub(super) fn unmoved_deadline(history: &History) -> Option<String> {
     ))
 }
 
-/// A sentence for each node that was seen to read the time where no fault can move it, or could not
-/// be watched.
+/// Returns a note for each node that read the clock in a way that bypasses clock faults, or that
+/// could not be monitored.
 pub(super) fn past_the_clock_faults(timeline: &Timeline) -> Vec<String> {
     let sentence = |watch: &super::timeline::ClockWatch| {
         let node = visible(&watch.node, NAME_CHARS_MAX);

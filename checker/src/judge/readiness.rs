@@ -1,9 +1,9 @@
-//! The rules on readiness: every node gets ready at the start (else the harness has not set up a
-//! test), and again within the bound after everything is proved healed (else the system has lost
-//! liveness).
+//! Checks that every node becomes ready at the start, and again within the recovery bound once all
+//! faults are verifiably healed. The first failure is a harness error, the second a liveness
+//! violation (docs/verdicts.md).
 //!
-//! Source: docs/verdicts.md. Liveness is judged only if the harness itself was
-//! never held up: a starved machine makes any store look dead.
+//! Liveness is checked only if the harness itself never stalled, because a starved machine makes
+//! any store look dead.
 
 use super::crash::log_evidence;
 use super::timeline::{Injection, Readiness, Timeline, WaitedAfter};
@@ -13,21 +13,21 @@ use crate::verdict::Verdict;
 
 const RULE: &str = "readiness";
 
-/// From this lateness of the harness's own ticker on, slowness of the system proves nothing: four
+/// Delay of the harness's ticker at which the system's slowness stops being evidence: four
 /// heartbeats of 50 ms.
 pub const STALL_MS: u64 = 200;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// Why a store may need long in the end although it is healthy, if anything says so. `upkeep` is what
-/// was found of nodes and heals.
+/// Returns a reason why a healthy store might have been slow at the end of the run: a harness
+/// stall, or the first of the readiness and heal findings.
 pub(super) fn restless(timeline: &Timeline, upkeep: &[RuleFinding]) -> Option<String> {
     let stalled = (timeline.worst_stall_ms >= STALL_MS)
         .then(|| format!("the harness itself stalled for {} ms", timeline.worst_stall_ms));
     stalled.or_else(|| upkeep.first().map(|finding| finding.message.clone()))
 }
 
-/// One finding per node that was not ready when it had to be, in their order.
+/// Returns a finding for each node that was not ready in time, in history order.
 pub(super) fn findings(timeline: &Timeline) -> Vec<RuleFinding> {
     let failed = timeline.readiness.iter().filter(|readiness| !readiness.ok);
     failed.filter_map(|readiness| finding(readiness, timeline)).collect()
@@ -44,8 +44,8 @@ fn finding(readiness: &Readiness, timeline: &Timeline) -> Option<RuleFinding> {
             RuleFinding::new(RULE, Verdict::HarnessError, message)
         }
         WaitedAfter::Restart | WaitedAfter::Recovery => match heal_before(readiness, timeline) {
-            // A node that restarts into other faults may wait for its peers; the wait after the
-            // last heal decides about it.
+            // A node that restarts during other faults may be waiting for its peers, so only the
+            // wait after the last heal counts.
             Heal::StillInForce(_) if readiness.after == WaitedAfter::Restart => return None,
             Heal::StillInForce(name) => unknown(readiness, &format!("{name} was still active")),
             Heal::Unproved(name) => {
@@ -93,17 +93,17 @@ fn bound(readiness: &Readiness) -> String {
     seconds(readiness.waited_ms.saturating_mul(NS_PER_MS))
 }
 
-/// What was still being done to the cluster while a node was waited for.
+/// Whether all faults were healed while the harness waited for a node.
 enum Heal {
     Proved,
     StillInForce(String),
     Unproved(String),
 }
 
-/// Looks at every fault that began before the wait ended: its heal must have been asked for before
-/// the wait began, and proved at any time.
+/// Examines every fault that started before the wait ended. Its heal must have been requested
+/// before the wait started, and verified at any time.
 fn heal_before(readiness: &Readiness, timeline: &Timeline) -> Heal {
-    // The length of the wait is given in whole milliseconds; one of them covers the rounding.
+    // The wait is recorded in whole milliseconds; subtract one to allow for rounding.
     let wait_ns = readiness.waited_ms.saturating_sub(1).saturating_mul(NS_PER_MS);
     let wait_began_ns = readiness.time_ns.saturating_sub(wait_ns);
     let began = |injection: &&Injection| {

@@ -1,5 +1,4 @@
-//! The rule of keys that hold several values, as findings of all keys together. See
-//! [`crate::siblings`].
+//! Summarises the check of multi-value keys ([`crate::siblings`]) as findings over all keys.
 
 use crate::finding::{Class, RuleFinding};
 use crate::history::History;
@@ -11,7 +10,7 @@ use crate::verdict::Verdict;
 
 const RULE: &str = "siblings";
 
-/// The findings, at most one per verdict.
+/// Checks all keys and returns at most one finding per verdict.
 pub(super) fn findings(history: &History) -> Vec<RuleFinding> {
     let flaws = siblings::check(history);
     let (unjudged, broken): (Vec<_>, Vec<_>) =
@@ -55,7 +54,7 @@ fn others(count: usize, what: &str) -> Option<String> {
     (count > 1).then(|| format!("in total, {count} {what}; this is the first"))
 }
 
-/// The read after whose end there was no doubt.
+/// Returns the completion time of the read that proved the anomaly.
 fn certain_ns(history: &History, flaw: &Flaw) -> Option<u64> {
     match flaw {
         Flaw::Phantom { read, .. } | Flaw::Lost { read, .. } => {
@@ -159,8 +158,8 @@ mod tests {
         assert!(findings[0].message.contains("returned 18, which no write"));
     }
 
-    /// Two writes, at all times on a small grid, and a read of both values after them. A store whose writes
-    /// replace what they see can show both only if some moment lies within both writes.
+    /// Tries two writes at all times on a small grid, followed by a read of both values. If writes
+    /// replace the values that they see, both can survive only if the writes overlap.
     #[test]
     fn a_value_outlives_a_later_write_only_where_the_store_does_not_promise_more() {
         let spans: Vec<(u64, u64)> =

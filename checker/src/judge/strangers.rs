@@ -1,5 +1,5 @@
-//! Operations that no model has, such as the `coin` and the `push` of a turnstile: what they may
-//! be, with the option that says it.
+//! Handles operations that no built-in model supports, such as a turnstile's `coin` and `push`.
+//! Guesses which standard operations they may be, and suggests the option that maps them.
 
 use super::Judgement;
 use crate::escape::visible;
@@ -12,32 +12,32 @@ use crate::verdict::Verdict;
 
 const RULE: &str = "operations";
 
-/// The way out where no built-in model fits.
+/// Advice for histories that no built-in model fits.
 pub(super) const OWN_MODEL: &str =
     "for any other data type, write your own model and pass it with `--model-program`";
 
-/// Longest name in a message, in characters.
+/// Maximum length of a function name in a message, in characters.
 const SHOWN_CHARS_MAX: usize = 40;
 
-/// Names that are spelled out.
+/// Maximum number of function names that a message lists.
 const SHOWN_MAX: usize = 5;
 
-/// What an operation is asked with, and what it answers.
+/// Whether a function takes an argument, and what kind of result it returns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Shape {
-    /// Nothing is given and nothing returned.
+    /// No argument and no result.
     Bare,
     Takes,
     Returns,
-    /// A whole number is returned.
     Counts,
-    /// A list or a set is returned.
+    /// Returns a list or a set.
     Lists,
     Both,
 }
 
 impl Shape {
-    /// Whether a function of this shape may look like that.
+    /// Returns whether a standard function with this signature can match the observed signature
+    /// `other`.
     fn allows(self, other: Shape) -> bool {
         let returns = matches!(other, Shape::Counts | Shape::Lists);
         self == other || self == Shape::Returns && returns
@@ -48,7 +48,7 @@ impl Shape {
     }
 }
 
-/// The objects that may be meant, with operations that are told by their shape.
+/// Candidate data types, each with the signatures by which its operations are recognised.
 const OBJECTS: [(&str, &[(&str, Shape)]); 6] = [
     ("a lock", &[("acquire", Shape::Bare), ("release", Shape::Bare)]),
     ("a register", &[("write", Shape::Takes), ("read", Shape::Returns)]),
@@ -58,8 +58,8 @@ const OBJECTS: [(&str, &[(&str, Shape)]); 6] = [
     ("a counter", &[("inc", Shape::Takes), ("dec", Shape::Takes), ("read", Shape::Counts)]),
 ];
 
-/// What to ask where nobody knows what some operations do. `None` if every name is known. `given` is
-/// what the user has said already.
+/// Returns a finding that asks the user to map unknown function names, or `None` if all are known.
+/// `field_names` holds the mappings that the user has already given.
 pub(super) fn question(history: &History, given: &FieldNames) -> Option<RuleFinding> {
     let strangers: Vec<&str> = history.functions.iter().filter(|name| !is_function(name)).collect();
     if strangers.is_empty() {
@@ -97,7 +97,7 @@ pub(super) fn question(history: &History, given: &FieldNames) -> Option<RuleFind
     Some(RuleFinding::new(RULE, Verdict::Unknown, message).with_evidence(answers))
 }
 
-/// Points to `--model-program` where a model does not know an operation.
+/// Adds a hint about `--model-program` to each finding about an unsupported operation.
 pub(super) fn with_way_out(mut judgement: Judgement) -> Judgement {
     let findings = judgement.findings.iter_mut();
     for finding in findings.filter(|finding| finding.message.contains("is not an operation of")) {
@@ -106,8 +106,8 @@ pub(super) fn with_way_out(mut judgement: Judgement) -> Judgement {
     judgement
 }
 
-/// One item for each strange name, if this object has a function for it, and has the other
-/// functions of the history, too.
+/// Maps each unknown name to one of a data type's `functions`, as `standard=unknown`. Returns
+/// `None` unless the type also has all the known functions in the history.
 fn items(
     history: &History,
     strangers: &[&str],
@@ -133,7 +133,7 @@ fn items(
         Some(format!("{}={stranger}", left.remove(place).0))
     };
     let items: Vec<String> = strangers.iter().map(item).collect::<Option<_>>()?;
-    // An object that nobody looks at proves nothing, and neither does a lock that nobody releases.
+    // A mapping proves nothing if the object is never read or, for a lock, never released.
     let is_shown = functions.iter().any(|(_, shape)| shape.shows());
     let is_missing = |(_, shape): &(&str, Shape)| shape.shows() || !is_shown;
     (!left.iter().any(is_missing)).then_some(items)

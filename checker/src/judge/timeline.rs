@@ -1,7 +1,6 @@
-//! What was done to the cluster and what the harness found, gathered from the marks of a history.
+//! Collects the faults and harness observations of a run from the non-client events of its history.
 //!
-//! Both the rules and the report ask here, so that they can never disagree on when a fault was in
-//! force.
+//! The rules and the report both use this module, so they always agree on when a fault was active.
 
 use std::collections::BTreeMap;
 
@@ -10,60 +9,61 @@ use serde_json::Value;
 use crate::history::History;
 use crate::history::mark::{EndReason, FaultStage, Finding, Stage};
 
-/// Everything the marks of one history say, in the order of the history.
+/// The non-client events of one history, grouped by kind and in history order.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Timeline {
-    /// Each injection of a fault, by the number the schedule gave it.
+    /// The fault injections, one for each id in the schedule.
     pub injections: Vec<Injection>,
-    /// Each time a node was asked until it was ready.
+    /// The waits for a node to become ready.
     pub readiness: Vec<Readiness>,
-    /// Each end of a node process.
+    /// The exits of node processes.
     pub exits: Vec<NodeExit>,
-    /// Each phase with the moment it began, in nanoseconds.
+    /// The start time, in nanoseconds, and the name of each phase.
     pub phases: Vec<(u64, String)>,
-    /// The worst lateness of the harness's own ticker, in milliseconds; 0 if none was recorded.
+    /// The longest delay of the harness's ticker, in milliseconds; 0 if none was recorded.
     pub worst_stall_ms: u64,
-    /// Counters by node, and of the clients under `clients`. A later line of a node replaces the
-    /// numbers of an earlier one.
+    /// Counters by node name, with the clients' counters under `clients`. Later values replace
+    /// earlier ones.
     pub counters: BTreeMap<String, BTreeMap<String, u64>>,
-    /// The first violation that the online check saw, if it looked and saw one.
+    /// The first violation that the online checker reported, if any.
     pub seen_online: Option<SeenOnline>,
-    /// How nodes were seen to read their wall clocks.
+    /// Observations of how nodes read their wall clocks.
     pub clock_watches: Vec<ClockWatch>,
-    /// How the recording ended; `None` if it was cut.
+    /// How the recording ended; `None` if it is truncated.
     pub end: Option<End>,
 }
 
-/// One injection, from asked to healed. All times in nanoseconds on the history's clock.
+/// The stages of one fault injection, from request to heal. Times are nanoseconds on the history's
+/// clock.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Injection {
-    /// Its number in the schedule.
+    /// The injection's number in the schedule.
     pub id: u64,
-    /// The fault's kind: `partition`.
+    /// The fault's kind, such as `partition`.
     pub kind: String,
-    /// When the nemesis began to inject.
+    /// When the nemesis started to inject the fault.
     pub asked_ns: Option<u64>,
-    /// When the mechanism said it was in force.
+    /// When the injection mechanism reported the fault as active.
     pub applied_ns: Option<u64>,
-    /// When the nemesis began to heal.
+    /// When the nemesis started to heal the fault.
     pub heal_asked_ns: Option<u64>,
     /// When the heal was probed.
     pub healed_ns: Option<u64>,
-    /// What the probes of the injection said, all of them; `None` if none ever looked.
+    /// Whether every probe confirmed that the fault took effect; `None` if no probe ran.
     pub bit: Option<bool>,
-    /// Whether it was seen to bite, and then, by a later probe before its heal, not to.
+    /// Whether a probe confirmed the effect, but a later probe before the heal did not.
     pub ceased: bool,
-    /// What the probe of the heal said; `None` if it never looked.
+    /// Whether the probe confirmed the heal; `None` if no probe ran.
     pub healed: Option<bool>,
-    /// Why it was not injected, if it was skipped.
+    /// The reason why the fault was skipped, if it was.
     pub skipped: Option<String>,
-    /// What was asked: the fault as the plan has it.
+    /// The fault as the plan specifies it.
     pub asked: Option<Value>,
-    /// What it came to: nodes for roles, pairs for shapes.
+    /// The fault with roles resolved to nodes, and partition shapes to pairs of nodes.
     pub resolved: Option<Value>,
-    /// The whole answer of the injection's probe.
+    /// The full result of the first probe of the fault's effect, or of the first that failed.
     pub bite_probe: Option<Value>,
-    /// The last probe's whole answer, for evidence.
+    /// The full result of the latest probe, for use as evidence.
     pub probe: Option<Value>,
 }
 
@@ -87,17 +87,18 @@ impl Injection {
         }
     }
 
-    /// `fault 4 (partition)`: how sentences name it.
+    /// Names the injection for messages, such as `fault 4 (partition)`.
     pub fn name(&self) -> String {
         format!("fault {} ({})", self.id, self.kind)
     }
 
-    /// The first moment at which it may have been in force; `None` if it was skipped.
+    /// Returns the earliest time at which the fault may have been active, or `None` if it was
+    /// skipped.
     pub fn began_ns(&self) -> Option<u64> {
         if self.skipped.is_some() { None } else { self.asked_ns.or(self.applied_ns) }
     }
 
-    /// Whether any stage says that it came into force.
+    /// Returns whether any recorded stage implies that the fault was applied.
     pub fn went_past_asked(&self) -> bool {
         self.applied_ns.is_some()
             || self.bit.is_some()
@@ -112,7 +113,7 @@ impl Injection {
             Stage::Probed => {
                 let bites = probe_ok(stage.probe.as_ref());
                 self.ceased |= self.bit == Some(true) && !bites;
-                // The first one and, if any denies what it said, that one.
+                // Keep the first probe result, unless a later one contradicts its success.
                 if self.bit.is_none_or(|bit| bit && !bites) {
                     self.bite_probe = stage.probe.clone();
                 }
@@ -139,102 +140,102 @@ impl Injection {
     }
 }
 
-/// A probe that does not say `"ok": true` proves nothing.
+/// Returns whether a probe reports `"ok": true`. Anything else proves nothing.
 fn probe_ok(probe: Option<&Value>) -> bool {
     probe.and_then(|probe| probe.get("ok")).and_then(Value::as_bool).unwrap_or(false)
 }
 
-/// One wait for a node's readiness: [`Finding::Ready`] with its time.
+/// One wait for a node to become ready: a [`Finding::Ready`] with its time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Readiness {
     /// When the wait ended, in nanoseconds.
     pub time_ns: u64,
-    /// The node.
+    /// Name of the node.
     pub node: String,
-    /// What it was waited for after.
+    /// The event that the wait followed.
     pub after: WaitedAfter,
-    /// Whether it became ready.
+    /// Whether the node became ready.
     pub ok: bool,
-    /// How long the wait was, in milliseconds.
+    /// Duration of the wait, in milliseconds.
     pub waited_ms: u64,
-    /// The last answer when it did not.
+    /// The last response to the readiness check, if the node did not become ready.
     pub reason: Option<String>,
-    /// The end of its log when it did not.
+    /// The last lines of the node's log, if it did not become ready.
     pub log_tail: Vec<String>,
 }
 
-/// What a node's readiness was waited for after.
+/// The event after which the harness waited for a node to become ready.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WaitedAfter {
     /// The start of the cluster.
     Start,
-    /// The restart of this node, while other faults may be in force.
+    /// The restart of this node, while other faults may be active.
     Restart,
-    /// The heal of everything, before the final reads.
+    /// The heal of all faults, before the final reads.
     Recovery,
 }
 
-/// One end of a node process: [`Finding::Exit`] with its time.
+/// The exit of a node process: a [`Finding::Exit`] with its time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeExit {
-    /// When it was seen, in nanoseconds.
+    /// When the exit was noticed, in nanoseconds.
     pub time_ns: u64,
-    /// The node.
+    /// Name of the node.
     pub node: String,
-    /// Whether a fault in force explains it.
+    /// Whether an active fault explains the exit.
     pub expected: bool,
-    /// `signal 6 (SIGABRT)`.
+    /// The exit status, such as `signal 6 (SIGABRT)`.
     pub status: String,
-    /// The end of its log.
+    /// The last lines of the node's log.
     pub log_tail: Vec<String>,
 }
 
-/// What the online check saw: [`Finding::Violation`] with its time.
+/// A violation that the online checker reported: a [`Finding::Violation`] with its time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SeenOnline {
-    /// When it was reported, in nanoseconds.
+    /// When the violation was reported, in nanoseconds.
     pub time_ns: u64,
-    /// The key; `None` for operations without one.
+    /// The affected key; `None` for operations without a key.
     pub key: Option<String>,
-    /// The stamp of the completion, or of the node's event, that made it certain, in nanoseconds.
+    /// Time of the completion or trace event that proved the violation, in nanoseconds.
     pub completed_ns: u64,
-    /// The rule on the nodes' traces that is broken; `None` if it is what clients saw.
+    /// The violated trace rule; `None` if the violation is in the client operations.
     pub rule: Option<String>,
 }
 
-/// How a node was seen to read its wall clock: [`Finding::ClockWatch`].
+/// An observation of how a node reads its wall clock, from a [`Finding::ClockWatch`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClockWatch {
-    /// The node.
+    /// Name of the node.
     pub node: String,
-    /// Readings of the time of day where no clock fault reaches.
+    /// Number of wall-clock reads that bypassed clock faults.
     pub n_past: u64,
-    /// System calls seen in all.
+    /// Total number of system calls observed.
     pub n_calls: u64,
-    /// Processes whose clocks no fault moves.
+    /// Number of processes that clock faults do not affect.
     pub n_unreached: u64,
-    /// The program that made such a reading.
+    /// The program that bypassed clock faults.
     pub program: Option<String>,
-    /// Why nothing could be watched.
+    /// The reason why the node could not be monitored, if so.
     pub reason: Option<String>,
 }
 
-/// How the recording ended: [`Finding::End`] with its time.
+/// The end of the recording: a [`Finding::End`] with its time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct End {
-    /// When, in nanoseconds.
+    /// When the recording ended, in nanoseconds.
     pub time_ns: u64,
-    /// How.
+    /// Why the recording ended.
     pub reason: EndReason,
-    /// What a person should know about it.
+    /// Further explanation for the user, such as an error message.
     pub detail: Option<String>,
 }
 
-/// The `f` under which the nemesis takes every fault away at once.
+/// The `f` of the nemesis event that heals all faults at once.
 const HEAL_ALL: &str = "heal-all";
 
 impl Timeline {
-    /// Reads the marks of a history. Other lines are passed over.
+    /// Builds the timeline from the non-client events of `history`.
     pub fn of(history: &History) -> Timeline {
         let mut timeline = Timeline::default();
         let mut place_of_id = BTreeMap::new();
@@ -248,7 +249,7 @@ impl Timeline {
                 let injection = &mut timeline.injections[place];
                 injection.take(time_ns, stage);
                 if mark.event.f == HEAL_ALL {
-                    // Healed with all others at once, which nobody asks for one by one.
+                    // `heal-all` records no separate heal request for each fault.
                     injection.heal_asked_ns = injection.heal_asked_ns.or(Some(time_ns));
                 }
             } else if let Some(finding) = mark.finding() {
@@ -290,18 +291,18 @@ impl Timeline {
             Finding::ClockWatch { node, n_past, n_calls, n_unreached, program, reason, .. } => self
                 .clock_watches
                 .push(ClockWatch { node, n_past, n_calls, n_unreached, program, reason }),
-            // For people: no rule asks.
+            // Informational events that no rule uses.
             Finding::NotCheckedOnline { .. } | Finding::Frozen { .. } => {}
             Finding::End { reason, detail } => self.end = Some(End { time_ns, reason, detail }),
         }
     }
 
-    /// The moment the phase of this name began, in nanoseconds.
+    /// Returns the start time of the named phase in nanoseconds, or `None` if it never started.
     pub fn phase_began_ns(&self, name: &str) -> Option<u64> {
         self.phases.iter().find(|(_, phase)| phase == name).map(|(time_ns, _)| *time_ns)
     }
 
-    /// Injections that were not skipped.
+    /// Returns the injections that were not skipped.
     pub fn injected(&self) -> impl Iterator<Item = &Injection> {
         self.injections.iter().filter(|injection| injection.skipped.is_none())
     }

@@ -1,9 +1,8 @@
-//! The rules on the nodes' traces, and what keeps them from being applied: a trace that is missing,
-//! cannot be read, or lacks its tail.
+//! Applies the trace rules, and reports node traces that are missing, unreadable or truncated.
 //!
-//! Rules on progress (K7, T14, T15) follow the same law as readiness: they are asked only after a
-//! proved heal, and only if the harness itself was never held up. What the traces cannot know of
-//! T15, whether clients got answers after the heal, is asked here of the history.
+//! Like readiness, the progress rules (K7, T14, T15) apply only after a verified heal, and only if
+//! the harness never stalled. The client side of T15, whether clients got responses after the heal,
+//! is not visible in traces and is checked here against the history.
 
 use std::collections::BTreeSet;
 
@@ -19,14 +18,14 @@ use crate::verdict::Verdict;
 
 const RULE: &str = "traces";
 
-/// So many operations in a row without an answer are no chance.
+/// Minimum number of consecutive unanswered operations that rules out chance.
 const FRESH_MIN: usize = 50;
 
-/// A client's whole patience, and twenty election timeouts of 150 ms: what was begun later than
-/// this after the heal must have been answered.
+/// Time after the heal from which new operations must get a response. It covers a full client
+/// timeout and twenty election timeouts of 150 ms.
 const FRESH_NS: u64 = 5_000_000_000;
 
-/// What the traces show, for a run whose nodes wrote some.
+/// Checks the node traces, if the run recorded any.
 pub(super) fn findings(
     history: &History,
     timeline: &Timeline,
@@ -35,8 +34,8 @@ pub(super) fn findings(
     let Some(header) = expected(history) else { return Vec::new() };
     let conditions = Conditions {
         origin_ns: header.clock.origin_ns,
-        // Without the last word of the recording the nodes may have been running while their traces
-        // were read, one after another.
+        // Without an end event, nodes may still have been running while their traces were read one
+        // by one.
         settled: timeline.end.is_some(),
         calm: calm(header, timeline),
     };
@@ -47,7 +46,7 @@ pub(super) fn findings(
     broken.chain(fresh).chain(not_judged(header, timeline, traces, &conditions)).collect()
 }
 
-/// The header of a history whose nodes wrote traces.
+/// Returns the history's header if it says that the nodes wrote traces.
 pub(super) fn expected(history: &History) -> Option<&Header> {
     history.header.as_ref().filter(|header| header.traces)
 }
@@ -61,7 +60,7 @@ fn broken(violation: Violation, stall_ms: u64) -> RuleFinding {
     RuleFinding { neighbourhood, ..finding.with_evidence(evidence) }
 }
 
-/// A promise about time, which a machine that was held up cannot judge.
+/// Builds a liveness violation, or an unknown verdict if the harness itself stalled.
 fn late(rule: &str, message: String, stall_ms: u64) -> RuleFinding {
     if stall_ms < STALL_MS {
         return RuleFinding::broken(rule, Class::Liveness, message);
@@ -72,8 +71,8 @@ fn late(rule: &str, message: String, stall_ms: u64) -> RuleFinding {
     RuleFinding::new(rule, Verdict::Unknown, message)
 }
 
-/// The time after the last heal, if every heal is proved; in a run without faults, all of it after
-/// the start.
+/// Returns the period after the last heal, provided that every heal was verified. In a run without
+/// faults, the period starts once all nodes are ready.
 fn calm(header: &Header, timeline: &Timeline) -> Option<Calm> {
     let until_ns = timeline.end.as_ref()?.time_ns;
     let healed =
@@ -84,8 +83,7 @@ fn calm(header: &Header, timeline: &Timeline) -> Option<Calm> {
     let is_up = |node: &&String| {
         let last_exit_ns =
             timeline.exits.iter().filter(|exit| exit.node == **node).map(|exit| exit.time_ns).max();
-        // A node that ended after its last word of readiness, or between heal and end, was not up
-        // all the time.
+        // A node that exited after it was last ready, or after the heal, was not up throughout.
         let last_ready_ns = ready_ns(timeline, node).max();
         last_ready_ns.is_some()
             && last_exit_ns.is_none_or(|exit_ns| exit_ns < from_ns && last_ready_ns > Some(exit_ns))
@@ -94,14 +92,14 @@ fn calm(header: &Header, timeline: &Timeline) -> Option<Calm> {
     Some(Calm { from_ns, until_ns, live, spares: header.spares.iter().cloned().collect() })
 }
 
-/// When this node was seen to be ready.
+/// Returns the times at which `node` was found ready.
 fn ready_ns<'a>(timeline: &'a Timeline, node: &'a str) -> impl Iterator<Item = u64> + 'a {
     let ready = timeline.readiness.iter().filter(move |ready| ready.ok && ready.node == node);
     ready.map(|ready| ready.time_ns)
 }
 
-/// T15, the clients' side: after the heal and some patience, operations that are begun are
-/// answered. Asked of systems with Raft traces only.
+/// Checks the client side of T15: operations invoked after the heal and a grace period get
+/// responses. Applies only to systems with Raft traces.
 fn nothing_answered(
     history: &History,
     traces: &NodeTraces,
@@ -115,7 +113,7 @@ fn nothing_answered(
     }
     let due_ns = calm.from_ns.saturating_add(FRESH_NS);
     let begun = || history.operations.iter().filter(|operation| operation.invoked_ns >= due_ns);
-    // One that was begun just before the end may still have been under way.
+    // An operation invoked just before the end may still have been pending.
     let tried =
         || begun().filter(|tried| tried.invoked_ns.saturating_add(FRESH_NS) <= calm.until_ns);
     let n_tried = tried().count();
@@ -137,8 +135,8 @@ fn nothing_answered(
     Some(late("trace T15", message, stall_ms))
 }
 
-/// One finding for all traces that are missing or damaged. A node that never came up has written
-/// none.
+/// Returns one finding for all missing or damaged traces. A node that never became ready needs no
+/// trace.
 fn not_judged(
     header: &Header,
     timeline: &Timeline,

@@ -1,5 +1,5 @@
-//! The verdict on a file of transactions that was read without its history: the same as that on the
-//! history, in every reading that the file leaves open.
+//! Checks a transaction file that was parsed without building its full history. The verdict is the
+//! same as for the history, in every interpretation that the file allows.
 
 use super::interpretations::in_all_readings;
 use super::isolation::of_levels;
@@ -11,8 +11,8 @@ use crate::history::History;
 use crate::model::ModelChoice;
 use crate::transactions::{Level, Levels, Options, Times, Transactions};
 
-/// Whether a file of transactions is judged by its isolation levels, whichever model was asked for.
-/// Few transactions have a judge of that model with a smaller witness.
+/// Returns whether a transaction file should go to the isolation checker. With the `kv` model,
+/// small files use the linearizability search instead, which gives a smaller witness.
 pub fn has_levels(file: &TransactionFile, model: Option<ModelChoice>) -> bool {
     match model {
         None => true,
@@ -21,14 +21,14 @@ pub fn has_levels(file: &TransactionFile, model: Option<ModelChoice>) -> bool {
     }
 }
 
-/// The judgement of such a file at the level that the store promises, if anybody named one, and the
-/// history of what it says beside the values of the transactions.
+/// Checks a transaction file at `level`, if one is given. Also returns the file's history without
+/// the transactions' values.
 pub fn judge_transactions(
     mut file: TransactionFile,
     judging: &Judging<'_>,
     level: Option<Level>,
 ) -> (Judgement, History) {
-    // A store with names for its registers is strictly serializable.
+    // The `kv` model implies strict serializability.
     let level = level.or(judging.model.map(|_| Level::STRICT_SERIALIZABLE));
     let mut readings = Readings::of(&mut file);
     let flags: Vec<Vec<&'static str>> = readings.flags();
@@ -52,12 +52,12 @@ pub fn judge_transactions(
     (judgement, main.unwrap_or_default())
 }
 
-/// The ways to read a file: by the times or by the lines, and with texts of numbers as texts or as
-/// numbers. The first one is the likeliest.
+/// The interpretations of a transaction file: ordered by timestamps or by lines, with numeric
+/// strings as strings or as numbers. The first is the most likely.
 struct Readings {
-    /// As the file has them, and perhaps with numbers.
+    /// The transactions as written and, if applicable, with numeric strings parsed as numbers.
     spellings: Vec<Transactions>,
-    /// Those of the file, and perhaps those of its lines.
+    /// The file's timestamps and the times derived from line order; empty if no timestamps tie.
     times: Vec<Times>,
 }
 
@@ -72,7 +72,7 @@ impl Readings {
         Readings { spellings, times }
     }
 
-    /// What a user types for each.
+    /// Returns the command-line options that select each interpretation.
     fn flags(&self) -> Vec<Vec<&'static str>> {
         let orders = match self.times.is_empty() {
             true => vec![None],
@@ -88,7 +88,7 @@ impl Readings {
         spellings.into_iter().flat_map(of_spelling).collect()
     }
 
-    /// The transactions of the reading at this place.
+    /// Returns the transactions under the interpretation at `index`.
     fn take(&mut self, place: usize) -> &Transactions {
         let n_orders = self.times.len().max(1);
         let all = &mut self.spellings[place / n_orders];

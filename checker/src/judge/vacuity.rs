@@ -1,6 +1,6 @@
-//! Which operations are evidence, and the rule that a history must hold some.
+//! Decides which operations count as evidence, and checks that a history contains some.
 //!
-//! A recorded run has to show much more: see [`account`](super::account).
+//! A recorded run must show much more; see [`evidence`](super::evidence).
 
 use super::fruitless;
 use crate::finding::{RuleFinding, vacuous};
@@ -13,8 +13,8 @@ use crate::model::Value;
 
 pub(super) const RULE: &str = "vacuity";
 
-/// For a file without a recorded run, and for a run that a person ended early: vacuous only if
-/// nothing in it concludes.
+/// Returns a vacuous finding if nothing in the history can be checked. Used for external histories
+/// and interrupted runs.
 pub(super) fn of_nothing(history: &History) -> Vec<RuleFinding> {
     if history.feeds.event_count() > 0
         || history.operations.iter().any(|operation| observes(history, operation))
@@ -28,16 +28,15 @@ pub(super) fn of_nothing(history: &History) -> Vec<RuleFinding> {
     )]
 }
 
-/// Whether an operation says something about the state that it found. A write that was acknowledged
-/// does not: any store can answer `ok`. A lock that was granted was free, and a compare-and-set
-/// that was done found what it expected.
+/// Returns whether an operation reveals something about the store's state. An acknowledged write
+/// does not, since any store can return `ok`. A granted lock or a successful compare-and-set does.
 pub(super) fn observes(history: &History, operation: &Operation) -> bool {
     let returned_more = |seen: ValueId| seen != ValueId::NULL && seen != operation.argument;
     match (operation.outcome, history.function(operation)) {
         (Outcome::Unknown, _) => false,
         (Outcome::Fail, _) => operation.observed().is_some(),
         (Outcome::Ok, "write") => false,
-        // What was taken out of an account was there.
+        // A successful withdrawal shows that the account had the money.
         (Outcome::Ok, "transfer") if takes_out(&Value::of(history, operation.argument)) => true,
         (
             Outcome::Ok,
@@ -51,13 +50,13 @@ pub(super) fn observes(history: &History, operation: &Operation) -> bool {
     }
 }
 
-/// Whether this is an amount below 0, by itself or with its account.
+/// Returns whether a transfer's amount, given alone or with its account, is negative.
 fn takes_out(transfer: &Value) -> bool {
     let amount = transfer.pair().map(|(_, amount)| amount);
     amount.as_ref().unwrap_or(transfer).integer().is_some_and(|amount| amount < 0)
 }
 
-/// For a file without a recorded run: what it does not prove, although it may be valid.
+/// Returns notes on what an external history leaves untested, even if it is valid.
 pub(super) fn unobserved(history: &History) -> Vec<String> {
     if history.is_recorded() {
         return Vec::new();
@@ -65,7 +64,7 @@ pub(super) fn unobserved(history: &History) -> Vec<String> {
     unobserved_keys(history).into_iter().chain(fruitless::faults(history)).collect()
 }
 
-/// How many keys have operations, and none that says what it saw.
+/// Returns a note that counts the keys whose operations never observed their state.
 pub(super) fn unobserved_keys(history: &History) -> Option<String> {
     if history.keys.len() < 2 || has_ranges(history) {
         return None;
@@ -89,12 +88,12 @@ pub(super) fn unobserved_keys(history: &History) -> Option<String> {
     })
 }
 
-/// The remedy for a history in which nothing was observed.
+/// Advice for a history in which nothing was observed.
 pub(super) const RECORD_READS: &str =
     "the history needs successful reads, including the values they returned";
 
-/// Whether an operation says something about the system: it was done, or it failed and reports what
-/// it saw instead (`{"kind": "mismatch", "seen": 5}`). A mere refusal proves nothing.
+/// Returns whether an operation succeeded, or failed and reported the value that it found
+/// (`{"kind": "mismatch", "seen": 5}`). A plain rejection proves nothing.
 pub fn is_conclusive(operation: &Operation) -> bool {
     match operation.outcome {
         Outcome::Ok => true,

@@ -1,33 +1,34 @@
-//! How much work a key may cost: counted, never timed, so that the same history ends in the same
-//! verdict on every machine.
+//! Limits the work spent on a key. Work is counted, never timed, so a history gets the same verdict
+//! on every machine.
 
 use std::cell::Cell;
 
-/// The most that a search may cost for one key or object, whatever its model. Both are counted
-/// inside the search, so the same history always ends at the same place.
+/// Resource limits of the search of one key or object, for any model. The search counts both
+/// itself, so it stops at the same point on every run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Budget {
-    /// Configurations looked at; two million a second is usual.
+    /// Maximum number of configurations to visit. About two million per second is typical.
     pub configurations: u64,
-    /// Bytes of configurations, of states and of the way that led to them.
+    /// Maximum bytes held for configurations, states and the paths that led to them.
     pub bytes: u64,
 }
 
 impl Default for Budget {
-    /// About a minute, and 1 GiB.
+    /// Allows about a minute of work and 1 GiB of memory.
     fn default() -> Budget {
         Budget { configurations: 100_000_000, bytes: 1 << 30 }
     }
 }
 
-/// Why a search ended without an answer.
+/// Reason why a search stopped without a result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ended {
-    /// [`Budget::configurations`].
+    /// The search reached this value of [`Budget::configurations`].
     Configurations(u64),
-    /// [`Budget::bytes`].
+    /// The search reached this value of [`Budget::bytes`].
     Bytes(u64),
-    /// The caller's [`Stop`]: what is said then depends on the machine.
+    /// The caller's [`SearchStopCallback`] cancelled the search, so the result depends on the
+    /// machine.
     Stopped,
 }
 
@@ -45,26 +46,26 @@ impl std::fmt::Display for Ended {
     }
 }
 
-/// Asks the caller whether to stop: true means yes.
+/// Callback that a search polls; returning true cancels the search.
 pub type Stop<'a> = &'a (dyn Fn() -> bool + Sync);
 
-/// What is left of a budget.
+/// Tracks how much of a budget a search has used.
 #[derive(Clone)]
 pub(super) struct Meter<'a> {
     budget: Budget,
     spent: Cell<u64>,
-    /// Bytes that are taken as long as the search runs.
+    /// Bytes already in use for the whole duration of the search.
     kept: u64,
     stop: Option<Stop<'a>>,
 }
 
-/// Units of work between two questions to the caller: about a millisecond.
+/// Units of work between two polls of the stop callback: about a millisecond.
 const UNITS_PER_STOP: u64 = 1_024;
 
-/// Configurations that take about half a second.
+/// Number of configurations that a search visits in about half a second.
 const HALF_A_SECOND: u64 = 1_000_000;
 
-/// Comparisons that cost as much as looking at one configuration.
+/// Number of comparisons that cost as much as visiting one configuration.
 const COMPARISONS_PER_UNIT: u64 = 64;
 
 impl<'a> Meter<'a> {
@@ -72,12 +73,12 @@ impl<'a> Meter<'a> {
         Meter::keeping(budget, stop, 0)
     }
 
-    /// A meter of somebody who holds so many bytes already.
+    /// Creates a meter for a caller that already holds `reserved_bytes` of the memory budget.
     pub(super) fn keeping(budget: Budget, stop: Option<Stop<'a>>, kept: u64) -> Meter<'a> {
         Meter { budget, spent: Cell::new(0), kept, stop }
     }
 
-    /// Another meter of the same caller with at most this many configurations.
+    /// Returns a fresh meter whose limit is capped at `configurations`.
     pub(super) fn at_most(&self, configurations: u64) -> Meter<'a> {
         let budget = Budget {
             configurations: self.budget.configurations.min(configurations),
@@ -86,27 +87,26 @@ impl<'a> Meter<'a> {
         Meter::keeping(budget, self.stop, self.kept)
     }
 
-    /// Another meter of the same caller with at most this many of the configurations that are left
-    /// here.
+    /// Returns a fresh meter for at most `configurations` of this meter's remaining budget.
     pub(super) fn part(&self, configurations: u64) -> Meter<'a> {
         self.at_most(self.left().min(configurations))
     }
 
-    /// A meter for making small what this one's work has found: a tenth of that work, and half a
-    /// second.
+    /// Returns a meter for shrinking a counterexample: a tenth of the work spent so far, plus half
+    /// a second.
     pub(super) fn for_shrinking(&self) -> Meter<'a> {
         let budget =
             Budget { configurations: self.spent.get() / 10 + HALF_A_SECOND, ..self.budget };
         Meter::keeping(budget, self.stop, self.kept)
     }
 
-    /// Configurations that may still be looked at.
+    /// Returns the number of configurations that may still be visited.
     pub(super) fn left(&self) -> u64 {
         self.budget.configurations.saturating_sub(self.spent.get())
     }
 
-    /// Lets `work` have at most so many of the configurations that are left, and takes what it
-    /// spends.
+    /// Runs `work` with at most `configurations` of the remaining budget, and charges its usage to
+    /// this meter.
     pub(super) fn lend<R>(&self, configurations: u64, work: impl FnOnce(&Meter<'a>) -> R) -> R {
         let lent = self.part(configurations);
         let done = work(&lent);
@@ -114,12 +114,13 @@ impl<'a> Meter<'a> {
         done
     }
 
-    /// Takes work done elsewhere into account.
+    /// Adds work done under another meter, without checking the limit.
     pub(super) fn take(&self, configurations: u64) {
         self.spent.set(self.spent.get().saturating_add(configurations));
     }
 
-    /// One configuration was looked at, and compared with others.
+    /// Counts one visited configuration and its `comparisons`. Fails if the budget is exhausted or
+    /// the search is cancelled.
     pub(super) fn spend(&self, comparisons: u64) -> Result<(), Ended> {
         let before = self.spent.get();
         let spent = before.saturating_add(1 + comparisons / COMPARISONS_PER_UNIT);
@@ -134,7 +135,7 @@ impl<'a> Meter<'a> {
         Ok(())
     }
 
-    /// So many bytes are in use now.
+    /// Fails if `bytes` plus the reserved bytes exceed the memory budget.
     pub(super) fn hold(&self, bytes: usize) -> Result<(), Ended> {
         if (bytes as u64).saturating_add(self.kept) > self.budget.bytes {
             return Err(Ended::Bytes(self.budget.bytes));

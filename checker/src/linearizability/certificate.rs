@@ -1,4 +1,5 @@
-//! What proves that a key is not linearizable: one operation, or two values with at most six.
+//! Certificates that prove a register key not linearizable, most of them with at most six
+//! operations.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,88 +8,87 @@ use super::window::Window;
 use super::zones::Cluster;
 use crate::history::History;
 
-/// The proof of a violation. [`verify`](super::verify) replays it without knowing how it was found.
+/// Proof of a violation. [`verify`](super::verify) checks it independently of the algorithm that
+/// found it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Certificate {
-    /// A read returned a value that nobody wrote to this key.
+    /// A read returned a value that was never written to this key.
     PhantomRead {
-        /// The read.
+        /// The read of the unwritten value.
         read: Place,
     },
-    /// A read returned a value whose every write was definitely refused. A failure means: did not
-    /// happen and never will.
+    /// A read returned a value whose writes all definitely failed, and so can never take effect.
     RefusedWriteRead {
-        /// The read.
+        /// The read that observed the value.
         read: Place,
-        /// A write that failed.
+        /// A failed write of that value.
         write: Place,
     },
     /// A read returned before the write of its value began.
     ReadFromTheFuture {
-        /// The read.
+        /// The read that returned too early.
         read: Place,
-        /// The only write of its value.
+        /// The only write of the value read.
         write: Place,
     },
-    /// By the compare-and-sets that lead from one to the other, an operation must come after one
-    /// that began after its return.
+    /// A chain of compare-and-sets orders two operations against their real-time order.
     AgainstChain {
-        /// What must come first.
+        /// The operation that the chain orders first.
         first: Place,
-        /// What must come after it, and had returned before.
+        /// The operation that the chain orders second, but that returned before `first` began.
         then: Place,
     },
     /// Two compare-and-sets replaced the same value, which was written once.
     ReplacedTwice {
-        /// An operation that proves that one of them happened: itself, or one that saw what came of
-        /// it.
+        /// Evidence that one compare-and-set took effect: that operation itself, or one that
+        /// observed a value derived from it.
         one: Place,
-        /// The same of the other.
+        /// The same evidence for the other compare-and-set.
         other: Place,
     },
-    /// Compare-and-sets that happened go round in a circle: no write begins them.
+    /// Compare-and-sets that took effect form a cycle, with no write to start the chain.
     Circle {
-        /// An operation that proves that one of them happened.
+        /// An operation proving that a compare-and-set of the cycle took effect.
         operation: Place,
     },
-    /// A compare-and-set failed although the value it expected was there from before its invocation
-    /// until after its return.
+    /// A compare-and-set failed although the register held the expected value for its whole
+    /// duration.
     FailedAlthoughEqual {
-        /// The failed one.
+        /// The failed compare-and-set.
         cas: Place,
-        /// An operation that left or found the expected value, and returned before.
+        /// An operation that wrote or observed the expected value and returned before `cas` began.
         returned_first: Place,
-        /// An operation that found the expected value, and began after.
+        /// An operation that observed the expected value and began after `cas` returned.
         began_last: Place,
-        /// An operation that proves that `began_last` happened; itself unless its outcome is
-        /// unknown.
+        /// Evidence that `began_last` took effect: that operation itself, unless it is
+        /// indeterminate.
         shown_by: Place,
     },
-    /// No order explains these operations, whose values are written more than once.
+    /// A window of operations, with repeated values, that has no linearization.
     Window(Window),
     /// Each of two values must come before the other.
     Overlap {
-        /// One value.
+        /// The operations on the first value.
         one: Side,
-        /// The other.
+        /// The operations on the second value.
         other: Side,
     },
 }
 
-/// One value's part in an overlap. Every operation here writes or reads this value, or one that
-/// came of it by compare-and-sets.
+/// The operations on one of the two values of an overlap. Each writes or reads this value, or one
+/// derived from it by compare-and-sets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Side {
-    /// The value's write.
+    /// The write of this side's value.
     pub write: Place,
     /// An operation that returned before the other side's [`began_last`](Side::began_last) began.
     pub returned_first: Place,
     /// An operation that began after the other side's [`returned_first`](Side::returned_first) had
     /// returned.
     pub began_last: Place,
-    /// An operation that proves that [`began_last`](Side::began_last) happened; itself, unless that
-    /// is a compare-and-set of unknown outcome.
+    /// Evidence that [`began_last`](OverlapSide::began_last) took effect: that operation itself,
+    /// unless it is an indeterminate compare-and-set.
     #[serde(default = "Side::not_said")]
     pub shown_by: Place,
 }
@@ -100,9 +100,9 @@ impl Side {
 }
 
 impl Certificate {
-    /// The operations it names, each once, in the order of their invocations' lines. At most six,
-    /// or eight where compare-and-sets are of unknown outcome. What they found and left may come
-    /// from further writes and compare-and-sets, which are not named.
+    /// Returns the sorted, distinct indices of the cited operations. Except in a window there are
+    /// at most six, or eight with indeterminate compare-and-sets. Further writes and
+    /// compare-and-sets that produced their values are not listed.
     pub fn operations(&self) -> Vec<usize> {
         let mut operations: Vec<usize> =
             self.named().iter().filter_map(|place| place.operation()).collect();
@@ -134,13 +134,14 @@ impl Certificate {
         }
     }
 
-    /// When the violation was certain, in nanoseconds on the history's clock; `None` before its
-    /// beginning.
+    /// Returns when the violation became certain on the history's clock, or `None` if before time
+    /// zero.
     pub(super) fn certain_at_ns(&self, history: &History) -> Option<u64> {
         u64::try_from(self.certain_ns(&Times::of(history))).ok()
     }
 
-    /// When the violation was certain: the last of its operations had been seen.
+    /// Returns when the violation became certain: the time at which its last operation was
+    /// observed.
     pub(super) fn certain_ns(&self, times: &Times<'_>) -> i64 {
         if let Certificate::Window(window) = self {
             return times.seen_ns(window.unplaceable);
@@ -149,8 +150,8 @@ impl Certificate {
     }
 }
 
-/// The best certificate offered so far: the fewest operations; of those, the one that was certain
-/// first; of those, the first offered.
+/// The best certificate offered so far. Fewer operations win, then earlier certainty, then the
+/// earlier offer.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Best(Option<(usize, i64, Certificate)>);
 
@@ -170,9 +171,8 @@ impl Best {
         }
     }
 
-    /// Offers every way in which a few operations of two contradictory clusters contradict each
-    /// other already: a write alone may do, or the write with one of the two reads that bound its
-    /// cluster.
+    /// Offers each small subset of two conflicting clusters that already conflicts. A write alone
+    /// may suffice, or the write with the reads that bound its cluster.
     pub(super) fn offer_overlap(&mut self, times: &Times<'_>, one: &Cluster, other: &Cluster) {
         for one in sides(times, one) {
             for other in sides(times, other) {
@@ -187,8 +187,8 @@ impl Best {
     }
 }
 
-/// The cluster cut down to its write and none, one or both of its bounding operations; smallest
-/// first.
+/// Returns the cluster reduced to its write plus none, one or both of its bounding operations,
+/// smallest first.
 fn sides(times: &Times<'_>, cluster: &Cluster) -> [Side; 4] {
     let Cluster { write, first, last, .. } = *cluster;
     [vec![], vec![first], vec![last], vec![first, last]].map(|reads| {

@@ -1,5 +1,5 @@
-//! Failed compare-and-sets that only say what they did not see: where they fit into an order of the
-//! others.
+//! Inserts failed compare-and-sets into a linearization of the other operations. These failures
+//! show only that the register did not hold the expected value.
 
 use super::meaning::{Facts, Meaning};
 use super::nearly_sorted::{self, partition_point_near};
@@ -7,32 +7,32 @@ use super::time::{Place, Times};
 use crate::history::values::ValueId;
 use crate::parallel;
 
-/// Failed compare-and-sets for which one piece of work looks for places.
+/// Number of failed compare-and-sets that one parallel task positions.
 const CHUNK: usize = 1 << 14;
 
-/// An order of operations with the moments it leaves free.
+/// A linearization, indexed to find where further operations can be inserted.
 ///
-/// An operation fits before place i of the order exactly if nothing before i began after its
-/// return, and nothing from i on returned before its invocation.
+/// An operation fits before position i exactly if nothing before i began after its return, and
+/// nothing from i on returned before its invocation.
 pub(super) struct Placement<'a> {
     facts: &'a Facts<'a>,
     order: Vec<u32>,
-    /// At i the value before place i of the order.
+    /// The register's value before each position of `order`.
     values: Vec<ValueId>,
-    /// At i the largest invocation up to and with place i.
+    /// Prefix maxima: the latest invocation up to and including each position.
     latest_ns: Vec<i64>,
-    /// At i the smallest return from place i on.
+    /// Suffix minima: the earliest return from each position on.
     earliest_ns: Vec<i64>,
 }
 
-/// An order with failed compare-and-sets in it, and those for which it has no place.
+/// A linearization with failed compare-and-sets inserted, and those that fit nowhere.
 pub(super) struct Placed<'a> {
     pub(super) placement: Placement<'a>,
     pub(super) left: Vec<Place>,
 }
 
 impl<'a> Placement<'a> {
-    /// Two passes that see nothing of each other, at once if there may be so many `threads`.
+    /// Indexes `order` in two independent passes, which run in parallel if `threads` allows.
     pub(super) fn of(facts: &'a Facts<'a>, order: Vec<u32>, threads: usize) -> Placement<'a> {
         let times = facts.times();
         let forwards = || {
@@ -61,18 +61,16 @@ impl<'a> Placement<'a> {
         Placement { facts, order, values, latest_ns, earliest_ns }
     }
 
-    /// The operations in their order.
     pub(super) fn order(&self) -> &[u32] {
         &self.order
     }
 
-    /// Nothing but the order.
     pub(super) fn into_order(self) -> Vec<u32> {
         self.order
     }
 
-    /// The first and the last place of the order before which an operation fits. It is looked for
-    /// from `near` on.
+    /// Returns the first and last position before which `operation` can be inserted. The search
+    /// starts at `near`.
     pub(super) fn fits(&self, operation: Place, near: usize) -> (usize, usize) {
         let times = self.facts.times();
         let invoked_ns = times.invoked_ns(operation);
@@ -85,21 +83,21 @@ impl<'a> Placement<'a> {
         partition_point_near(&self.latest_ns, near, |latest_ns| *latest_ns <= time_ns)
     }
 
-    /// The value before a place of the order.
+    /// Returns the register's value just before `position`.
     pub(super) fn value(&self, place: usize) -> ValueId {
         self.values[place]
     }
 
-    /// The smallest return from a place of the order on.
+    /// Returns the earliest return time from `position` on.
     pub(super) fn earliest_ns(&self, place: usize) -> i64 {
         self.earliest_ns.get(place).copied().unwrap_or(Times::NEVER)
     }
 
-    /// A place before which the register does not hold `expected`, and the operation fits. The
-    /// values are all different, so `expected` is there during one stretch, and looking at both
-    /// ends is enough; the moment of the invocation is looked at before, because operations that
-    /// are placed there never stand in each other's way. `near` is where the operation before was
-    /// looked for, and becomes where this one was: they come about in the order of time.
+    /// Finds a position where `operation` fits and the register does not hold `expected`. Values
+    /// are unique, so `expected` is held during one contiguous range, and testing both ends
+    /// suffices. The invocation point is tried first, because operations inserted there never
+    /// conflict. `near` is a search hint, updated for the next call, since calls come roughly in
+    /// time order.
     fn place(&self, operation: Place, expected: ValueId, near: &mut usize) -> Option<usize> {
         let begun = self.begun_by(self.facts.times().invoked_ns(operation), *near);
         *near = begun;
@@ -110,7 +108,7 @@ impl<'a> Placement<'a> {
         [last, first].into_iter().find(|&place| self.values[place] != expected)
     }
 
-    /// The places of some of the failed compare-and-sets, and those that have none.
+    /// Returns the insertion positions for `failed`, and the compare-and-sets that have none.
     fn places(&self, failed: &[Place]) -> (Vec<(usize, i64, u32)>, Vec<Place>) {
         let times = self.facts.times();
         let (mut placed, mut left) = (Vec::with_capacity(failed.len()), Vec::new());
@@ -129,7 +127,7 @@ impl<'a> Placement<'a> {
         (placed, left)
     }
 
-    /// Puts the failed compare-and-sets into the order, as far as they fit.
+    /// Inserts as many of the failed compare-and-sets as fit into the order.
     pub(super) fn with(self, failed: &[Place], threads: usize) -> Placed<'a> {
         let chunks: Vec<&[Place]> = failed.chunks(CHUNK).collect();
         let (placed, left): (Vec<_>, Vec<_>) =
@@ -137,8 +135,7 @@ impl<'a> Placement<'a> {
         let (mut placed, mut left) = (placed.concat(), left.concat());
         let times = self.facts.times();
         nearly_sorted::sort_by_key(&mut placed, |placed| *placed);
-        // One that has to stand late may have returned before another one, which has to stand
-        // early, began.
+        // A compare-and-set placed late may have returned before one placed early began.
         let mut latest_ns = i64::MIN;
         placed.retain(|&(_, invoked_ns, place)| {
             let fits = times.returned_ns(Place::of(place)) >= latest_ns;
@@ -154,8 +151,7 @@ impl<'a> Placement<'a> {
         Placed { placement, left }
     }
 
-    /// The order with these in it: each the place before which it stands, its invocation, and
-    /// itself.
+    /// Merges `placed` into the order. Each entry is (position, invocation time, operation index).
     fn merged(self, placed: &[(usize, i64, u32)], threads: usize) -> Placement<'a> {
         let count = self.order.len() + placed.len();
         let forwards = || {
@@ -220,7 +216,7 @@ mod tests {
     use super::*;
     use crate::history::History;
 
-    /// Reads of the initial null at `[begin, end]`, which fit anywhere.
+    /// Builds a history with one failed compare-and-set per `(begin, end)` interval.
     fn history(times: &[(u64, u64)]) -> History {
         let line = |process: usize, kind: &str, time: u64| {
             format!(

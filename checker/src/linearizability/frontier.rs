@@ -1,48 +1,43 @@
-//! Any register, values repeated or not: one sweep through time with all states that are still
-//! possible.
+//! Checks any register, even with repeated values, in one sweep through time that tracks all
+//! possible states.
 //!
-//! Sources: Lowe, "Testing for Linearizability", CCPE 2017 (just-in-time); the absorption below is
-//! ours.
+//! This is just-in-time linearization (Lowe, "Testing for Linearizability", CCPE 2017). Write
+//! absorption, described below, is Squall's own addition.
 //!
-//! **The sweep.** Events in the order of time, invocations first. A *configuration* is one way in
-//! which everything so far may have gone: the register's value, which operations under way have
-//! taken effect, and which reads under way have seen their value. At an invocation nothing happens
-//! but that a read which finds its value has seen it. At the return of x every configuration in
-//! which x has not taken effect is continued by all sequences of operations under way that end with
-//! x; if none is left, x cannot be placed and the history is not linearizable. Nothing needs to
-//! take effect before somebody else's return forces it to, which is why looking only there is
-//! enough: moved to the next return at which it is needed, an operation stays within its interval
-//! and behind everything it stood behind.
+//! **The sweep.** Events are processed in time order, invocations first. A *configuration* is one
+//! possible state: the register's value, which pending operations have taken effect, and which
+//! pending reads have observed their value. An invocation only marks a read as served if the
+//! register holds its value. When x returns, every configuration in which x has not taken effect is
+//! extended by all sequences of pending operations that end with x. If no configuration remains,
+//! the history is not linearizable. Branching only at returns suffices: an operation delayed to the
+//! next return that needs it stays within its interval and after all its predecessors.
 //!
-//! **What helps.** Of the sequences only those are tried whose every change helps somebody: it is
-//! x, or leaves a value that a read under way still has to see or a compare-and-set under way still
-//! has to find, or is a compare-and-set that returns. Any other change can wait: as the last of its
-//! sequence it can as well be the first of a later one, where by then somebody may want it, and a
-//! write before another write can as well go by unseen.
+//! **Useful changes.** A sequence is tried only if each change in it is useful: it is x, or writes
+//! a value that a pending read or compare-and-set still needs, or is a compare-and-set that
+//! returns. Any other change can wait. The last change of one sequence can equally be the first of
+//! a later one, and a write that precedes another write can go unobserved.
 //!
-//! **Absorption.** That is, a write may take effect directly before another write, unseen. So a
-//! write that returns has taken effect either visibly, or unseen at any visible write since its
-//! invocation: `written_at` is all that must be known, and no configuration has to say which writes
-//! went by unseen. Both branches are kept where somebody still looks for its value. A
-//! compare-and-set is no such moment: nothing fits between it and what it found, except a write of
-//! that same value.
+//! **Absorption.** A write may take effect unobserved, directly before another write. A write that
+//! returns has therefore taken effect either visibly, or hidden behind any visible write since its
+//! invocation. `written_at` suffices to decide this, so configurations need not record hidden
+//! writes. Both branches are kept while some operation still needs the value. A compare-and-set
+//! absorbs nothing: only a write of the expected value fits directly before it.
 //!
-//! **Forgotten values.** A value that no operation to come or under way looks for, nor for anything
-//! else than it, is like any other such value; they count as one.
+//! **Forgotten values.** Values that no pending or future operation reads or expects are
+//! indistinguishable, and count as one value.
 //!
-//! **Dominance.** Of two configurations with the same value and the same compare-and-sets done, the
-//! one that used up no more writes, served no fewer reads, and was written no earlier can do
-//! whatever the other can; the other is dropped.
+//! **Dominance.** Take two configurations with the same value and the same compare-and-sets
+//! applied. One dominates if it used no more writes, served no fewer reads and was written no
+//! earlier. The dominated configuration is dropped.
 //!
-//! **Unknown outcomes** never return, so they are never forced and two of the same kind differ in
-//! nothing but their invocation. They are counted per class (write v; replace a by b), used
-//! earliest first, and one whose value nobody looks for any more is never used. A write under way
-//! of the same value is used before them, the one that must return first before the others:
-//! exchanged, they do no worse. How many were used up is compared only where they ran out
-//! ([`search`]).
+//! **Indeterminate operations** never return, so they are never forced, and two with the same
+//! effect differ only in their invocation. They are counted per class (write v; replace a by b) and
+//! used earliest first, and never once their value is no longer needed. Pending writes of the same
+//! value are used before them, earliest return first, which is no worse by an exchange argument.
+//! Usage counts are compared only where a class ran out ([`search`]).
 //!
-//! Memory is the configurations of one moment and one step per operation; the problem is
-//! NP-complete (Gibbons and Korach 1997), so a [`Meter`] counts the work and ends it.
+//! Memory holds the current configurations and one step per operation. The problem is NP-complete
+//! (Gibbons and Korach 1997), so a [`BudgetMeter`] bounds the work.
 
 mod antichain;
 mod compared;
@@ -61,38 +56,39 @@ pub(super) use self::register::Register;
 use self::sweep::Sweep;
 use super::budget::{Ended, Meter};
 
-/// What the search found.
+/// Result of a frontier search.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Found {
-    /// Linearizable, in this order: places in the history.
+    /// Linearizable in this order of operation indices.
     Valid(Vec<u32>),
-    /// Not linearizable: this item of the register is the first that could not be placed.
+    /// Not linearizable. Holds the index of the first register item that could not be linearized.
     Invalid(usize),
-    /// Nobody knows.
+    /// The search stopped before reaching a verdict.
     Open(Unfinished),
 }
 
-/// How far the search came.
+/// Progress of a frontier search that stopped early.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Unfinished {
     pub(super) why: Ended,
-    /// The item at whose return the search ended: everything that returned before is linearizable.
+    /// The item at whose return the search stopped. Everything that returned earlier is
+    /// linearizable.
     pub(super) at: usize,
-    /// The item whose event was the last after which one configuration was left, if there was one.
+    /// The last item after whose return exactly one configuration remained, if any.
     pub(super) since: Option<usize>,
-    /// How many operations were under way.
+    /// Number of pending operations, not counting indeterminate ones.
     pub(super) open: usize,
-    /// How many operations of unknown outcome were open besides.
+    /// Number of indeterminate operations invoked so far.
     pub(super) unknown: usize,
 }
 
-/// Searches for an order of the register's operations.
+/// Searches for a linearization of the register's operations.
 ///
-/// What the configurations have used up of operations of unknown outcome is not compared at first:
-/// of two that are alike otherwise one stays. An order that is found then is one. If none is found,
-/// and some configuration wanted more of a class than there was, then one that was dropped might
-/// have had it. So the search begins again and compares more ([`Compared::more`]). What is not
-/// linearizable although nothing ran out, but what was compared from the beginning, is not.
+/// The first sweep ignores how many indeterminate operations each configuration has used, and keeps
+/// only one of two otherwise equal configurations. Any order found this way is valid. If none is
+/// found and a class ran out, a dropped configuration might have succeeded, so the search restarts
+/// with stricter comparison ([`UsageComparison::refine`]). A failure is final once the only classes
+/// that ran out were compared from the start.
 pub(super) fn search(register: &Register, meter: &Meter<'_>) -> Found {
     let mut compared = Compared::nothing(register.classes.len());
     loop {
@@ -104,7 +100,7 @@ pub(super) fn search(register: &Register, meter: &Meter<'_>) -> Found {
     }
 }
 
-/// One sweep, with as many words of 64 slots as there are operations under way at once.
+/// Runs one sweep, with a slot bitset sized for the register's maximum concurrency.
 fn sweep(register: &Register, meter: &Meter<'_>, compared: &Compared) -> (Found, u32, Vec<u32>) {
     let compared = compared.clone();
     match register.width {

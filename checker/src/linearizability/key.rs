@@ -1,4 +1,4 @@
-//! One key: which algorithm decides it.
+//! Checks one register key, choosing between the zones and frontier algorithms.
 
 use super::Options;
 use super::budget::Meter;
@@ -16,20 +16,20 @@ use crate::history::values::ValueId;
 use crate::parallel;
 use crate::seconds::digits_of;
 
-/// The answer for one key.
+/// The verdict on one register key, with its evidence.
 pub(super) enum Judged {
-    /// An order proves it, if it was made.
+    /// Linearizable. Holds the linearization if the check had to compute one.
     Valid(Option<Vec<u32>>),
     Invalid(Certificate),
     Unknown(String),
 }
 
-/// The algorithms' names.
+/// Algorithm names, as reported in results.
 const ZONES: &str = "zones";
 const FRONTIER: &str = "frontier";
 
-/// Zones where they decide, with the frontier on parts where failed compare-and-sets want it; else
-/// the frontier.
+/// Checks one key with zones, or with the frontier search if zones cannot decide. Returns the
+/// algorithm's name and the verdict.
 pub(super) fn judge(
     facts: &Facts<'_>,
     places: &[u32],
@@ -45,7 +45,7 @@ pub(super) fn judge(
         Ok(zones) => zones,
         Err(reason) => return (ZONES, Judged::Unknown(reason)),
     };
-    // The order is worth nothing where there is a contradiction, but only violations pay for that.
+    // A conflict makes the order useless, but only invalid keys pay for computing both.
     let reads = reads.filter(|_| !zones.undecided && !zones.failed.is_empty());
     let (contradiction, order) = parallel::both(
         threads,
@@ -67,7 +67,7 @@ pub(super) fn judge(
     }
 }
 
-/// An order that proves a key linearizable.
+/// Returns a linearization of the key, or `None` unless it is valid.
 pub(super) fn order(
     facts: &Facts<'_>,
     places: &[u32],
@@ -84,7 +84,8 @@ pub(super) fn order(
     Some(order.into_iter().map(|place| place as usize).collect())
 }
 
-/// The zones' order with the failed compare-and-sets in it, or what contradicts them.
+/// Inserts the failed compare-and-sets into the zones' order, or refutes them. Returns `None` if
+/// undecided.
 fn with_failed(
     facts: &Facts<'_>,
     places: &[u32],
@@ -121,7 +122,7 @@ fn place_of(register: &Register, item: usize) -> Place {
     register.items[item].place.map_or(Place::INITIAL, Place::of)
 }
 
-/// Where the search ended, and why there.
+/// Describes where and why the search stopped.
 fn reason(history: &History, register: &Register, unfinished: &Unfinished) -> String {
     let Unfinished { why, at, since, open, unknown } = *unfinished;
     let line = |item: usize| {

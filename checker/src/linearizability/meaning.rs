@@ -1,4 +1,4 @@
-//! What one operation says about a register.
+//! Interprets each operation of a history as an observation or update of a register.
 
 use super::time::{Place, Times};
 use crate::history::History;
@@ -6,18 +6,18 @@ use crate::history::operation::{Function, Operation, Outcome};
 use crate::history::values::ValueId;
 use crate::parallel;
 
-/// Operations whose meanings are found out by one piece of work.
+/// Number of operations whose effects one parallel task computes.
 const CHUNK: usize = 1 << 15;
 
-/// A history with what its operations mean.
+/// A history with the register effect of each operation.
 ///
-/// Of a compare-and-set that is looked up in the table of values, at random, several times per
-/// operation: half a second for a million of them. So where there are any, it is looked up once, on
-/// all threads. Reads and writes say it themselves, and ten million of them cost no memory here.
+/// A compare-and-set's effect needs random accesses to the value table, several times per
+/// operation: half a second per million. If there are any, all effects are therefore computed once,
+/// in parallel. Otherwise they are read from the operations on demand and take no memory.
 pub(super) struct Facts<'a> {
     history: &'a History,
     times: Times<'a>,
-    /// Empty if no operation is a compare-and-set.
+    /// Precomputed effects in chunks. Empty if the history has no compare-and-set.
     meanings: Vec<Vec<Meaning>>,
 }
 
@@ -47,12 +47,12 @@ impl<'a> Facts<'a> {
         &self.times
     }
 
-    /// Whether any operation is a compare-and-set.
+    /// Returns whether any operation is a compare-and-set.
     pub(super) fn has_cas(&self) -> bool {
         !self.meanings.is_empty()
     }
 
-    /// What the operation at this place of the history says.
+    /// Returns the effect of the operation at `index` in the history.
     #[inline]
     pub(super) fn meaning(&self, place: u32) -> Meaning {
         let place = place as usize;
@@ -62,32 +62,34 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// [`Facts::meaning`], also of the write before time.
+    /// Like [`RegisterHistory::effect`], but also accepts the initial write.
     pub(super) fn meaning_at(&self, place: Place) -> Meaning {
         place.operation().map_or(Meaning::Wrote(ValueId::NULL), |place| self.meaning(place as u32))
     }
 }
 
-/// What an operation saw or did at its moment. One of unknown outcome may have done it or not.
+/// The observation or update that an operation makes at its linearization point. An indeterminate
+/// operation may or may not make it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Meaning {
-    /// It did not happen, or nobody knows what it saw.
+    /// The operation did not take effect, or its result is unknown.
     Nothing,
-    /// The register held this: a read, or a failed compare-and-set that reports the value it saw.
+    /// The register held this value: a read, or a failed compare-and-set that reports the actual
+    /// value.
     Saw(ValueId),
-    /// The register did not hold this: a failed compare-and-set that says no more.
+    /// The register did not hold this value: a failed compare-and-set that reports no value.
     SawOther(ValueId),
-    /// The register holds this from now on.
+    /// The register was set to this value.
     Wrote(ValueId),
-    /// The register held the first and holds the second from now on.
+    /// The register held the first value and was set to the second.
     Replaced(ValueId, ValueId),
-    /// No register knows such an operation.
+    /// Registers do not support this operation.
     Foreign,
 }
 
-/// The kind of error that says: executed, compared, and found different. A failure without any
-/// error means the same, as Porcupine's etcd model has it; every other kind (a refused connection)
-/// means that nothing was compared.
+/// Error kind of a compare-and-set that ran and found a different value. A failure without an error
+/// means the same, as in Porcupine's etcd model. Any other kind, such as a refused connection,
+/// means that no comparison took place.
 const MISMATCH: &str = "mismatch";
 
 impl Meaning {
@@ -128,7 +130,7 @@ impl Meaning {
         }
     }
 
-    /// The value it leaves, if it changes the register.
+    /// Returns the value written, or `None` if the register is unchanged.
     pub(crate) fn written(self) -> Option<ValueId> {
         match self {
             Meaning::Wrote(value) | Meaning::Replaced(_, value) => Some(value),
@@ -136,7 +138,7 @@ impl Meaning {
         }
     }
 
-    /// The value it found, if that is known.
+    /// Returns the value that the operation found in the register, if known.
     pub(crate) fn found(self) -> Option<ValueId> {
         match self {
             Meaning::Saw(value) | Meaning::Replaced(value, _) => Some(value),

@@ -1,34 +1,33 @@
-//! Is each key of a history linearizable: could every operation have taken effect at one moment
-//! between its invocation and its return?
+//! Checks that each key of a history is linearizable: that every operation could have taken effect
+//! atomically between its invocation and its return.
 //!
-//! Keys are judged one by one, because linearizability is local: a history is linearizable exactly
-//! if each object's part of it is (Herlihy and Wing 1990, theorem 1). Two algorithms share the
-//! work, chosen per key:
+//! Keys are checked independently, because linearizability is local: a history is linearizable
+//! exactly if each object's subhistory is (Herlihy and Wing 1990, theorem 1). One of two algorithms
+//! is chosen per key:
 //!
-//! - **zones** (A), where written values are all different, which is what our workloads write by
-//!   construction. A read then names its write, all operations of a value stand in one block of any
-//!   order, and blocks can be put in an order unless two of them must each come before the other:
-//!   one sort finds out. Compare-and-sets tie blocks to chains. Failed ones that do not say what
-//!   they saw (`failed`) are put into the order afterwards; around those that fit nowhere a short
-//!   stretch of it is put in another order (`repair`).
-//! - **frontier** (B), for any other register: a sweep through time with every state that is still
-//!   possible, where nothing takes effect before somebody's return needs it, and of states of which
-//!   one can do all another can, one is kept.
+//! - **zones** (A), if all written values are unique, as in Squall's workloads. A read then
+//!   identifies its write, and the operations of one value form a contiguous block in any
+//!   linearization. The blocks can be ordered unless two must each precede the other, which one
+//!   sort detects. Compare-and-sets link blocks into chains. Failed ones that report no observed
+//!   value are inserted afterwards (`failed_cas`); if one fits nowhere, a short segment of the
+//!   order around it is reordered (`repair`).
+//! - **frontier** (B), for any other register: a sweep through time that tracks every possible
+//!   state, linearizes an operation only when a return requires it, and prunes dominated states.
 //!
-//! Why each is right stands at the head of its file. [`certificate`] and `order` are the proofs of
-//! the two answers, [`Proof`] either of them to be saved, [`verify`] replays it, [`witness`] tells
-//! it to a person. The field's general search (Wing and Gong 1993) was not taken for registers,
-//! because it is exponential in the width where one sort is enough; [`general`] has it for the
-//! other models.
+//! Each algorithm's module header argues its correctness. A [`certificate`] proves a violation and
+//! an `order` proves validity; [`Proof`] serialises either, [`verify`] replays it and [`witness`]
+//! explains it to a person. The general search (Wing and Gong 1993) is exponential in the
+//! concurrency where one sort suffices, so [`general`] uses it only for the other models.
 //!
-//! **Intervals are closed.** An operation that returns at time t and one that is invoked at the
-//! same t are concurrent: two threads read one clock, and two readings may be equal whichever came
-//! first. So every comparison of a return with an invocation is strict, and at equal times
-//! invocations are swept before returns; see [`history`](crate::history).
+//! **Intervals are closed.** An operation that returns at time t is concurrent with one invoked at
+//! t, because two threads can read the same clock value in either order. Every comparison of a
+//! return with an invocation is therefore strict, and at equal times invocations are swept before
+//! returns; see [`history`](crate::history).
 //!
-//! **What ends it.** The frontier's problem is NP-complete, so its work is counted ([`Budget`]) and
-//! never timed. What ends without an answer is [`Unknown`](Verdict::Unknown), with the stretch of
-//! time where it ended and how far the key is proved.
+//! **Termination.** The frontier solves an NP-complete problem, so its work is limited by a count
+//! ([`Budget`]), never by time. If the budget runs out, the verdict is
+//! [`Unknown`](Verdict::Unknown), with the time span where the search stopped and how far the key
+//! is proved.
 //!
 //! ```
 //! use squall_checker::history::History;
@@ -91,15 +90,16 @@ use crate::history::operation::KeyId;
 use crate::parallel;
 use crate::verdict::Verdict;
 
-/// How to judge.
+/// Budget, parallelism and cancellation of a linearizability check.
 #[derive(Clone, Copy)]
 pub struct Options<'a> {
-    /// What one key may cost.
+    /// Limit on the work and memory spent on one key.
     pub budget: Budget,
-    /// How many threads may work at once, each on a key of its own, or on one key together; the
-    /// answer is the same for any number. 1 unless said otherwise.
+    /// Maximum number of threads, 1 by default. They check different keys, or share a single key.
+    /// The result does not depend on this number.
     pub threads: usize,
-    /// Asked about every millisecond; once it says true, what is not decided by then is unknown.
+    /// Polled about every millisecond. Once it returns true, undecided keys are reported as
+    /// unknown.
     pub stop: Option<Stop<'a>>,
 }
 
@@ -110,41 +110,41 @@ impl Default for Options<'_> {
 }
 
 impl<'a> Options<'a> {
-    /// Options for each of `objects` objects that are judged in parallel. Only a single object gets
-    /// more than one thread.
+    /// Returns the options for each of `n_objects` objects checked in parallel. Only a sole object
+    /// gets more than one thread.
     fn for_each_of(&self, objects: usize) -> Options<'a> {
         Options { threads: if objects > 1 { 1 } else { self.threads }, ..*self }
     }
 }
 
-/// What was found out about one key.
+/// Result of checking one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyResult {
-    /// The key; `None` for operations without one, which are judged as one object.
+    /// The key, or `None` for the keyless operations, which are checked as one object.
     pub key: Option<KeyId>,
-    /// How many operations it has, whatever their outcome.
+    /// Number of operations on the key, whatever their outcome.
     pub operations: usize,
-    /// How it was decided: `zones`, or `frontier` where values are written more than once. Where
-    /// failed compare-and-sets do not say what they saw, zones leave short stretches around some of
-    /// them to the frontier.
+    /// The deciding algorithm: `zones`, or `frontier` if a value is written more than once. Zones
+    /// also use the frontier for short segments around failed compare-and-sets that report no
+    /// value.
     pub algorithm: &'static str,
     /// [`Valid`](Verdict::Valid), [`Unknown`](Verdict::Unknown) or [`Invalid`](Verdict::Invalid).
     pub verdict: Verdict,
-    /// Why it is unknown, lower case, without a full stop.
+    /// Reason for an unknown verdict, in lower case, without a full stop.
     pub reason: Option<String>,
-    /// What proves it invalid.
+    /// Proof of the violation, if the verdict is invalid.
     pub certificate: Option<Certificate>,
-    /// When the violation was certain, in nanoseconds: its last operation had returned.
+    /// Time at which the violation became certain, because its last operation had returned.
     pub certain_ns: Option<u64>,
 }
 
-/// Judges every key of a history of registers, in the order in which keys first appear, with the
-/// usual [`Budget`] for each.
+/// Checks every key of a register history with the default [`Budget`], in order of first
+/// appearance.
 pub fn check(history: &History) -> Vec<KeyResult> {
     check_with(history, &Options::default())
 }
 
-/// Judges every key of a history of registers, in the order in which keys first appear.
+/// Checks every key of a register history, in order of first appearance.
 pub fn check_with(history: &History, options: &Options<'_>) -> Vec<KeyResult> {
     let (facts, by_key) = prepared(history, options.threads);
     let keys: Vec<Option<KeyId>> = by_key.keys().collect();
@@ -155,8 +155,8 @@ pub fn check_with(history: &History, options: &Options<'_>) -> Vec<KeyResult> {
     })
 }
 
-/// What proves each of the `results` of a check of the same history with the same options. An order
-/// is looked for again, which costs as much as the check did.
+/// Returns a proof for each of `results`, which must come from the same history and options.
+/// Linearizations are recomputed, which costs as much as the check.
 pub fn proofs(history: &History, results: &[KeyResult], options: &Options<'_>) -> Vec<Proof> {
     let (facts, by_key) = prepared(history, options.threads);
     let weight = |result: &KeyResult| result.operations as u64;
@@ -168,7 +168,7 @@ pub fn proofs(history: &History, results: &[KeyResult], options: &Options<'_>) -
     })
 }
 
-/// The violation that was certain first.
+/// Returns the invalid result whose violation became certain first.
 pub fn first_violation(results: &[KeyResult]) -> Option<&KeyResult> {
     results
         .iter()
@@ -176,15 +176,15 @@ pub fn first_violation(results: &[KeyResult]) -> Option<&KeyResult> {
         .min_by_key(|result| result.certain_ns)
 }
 
-/// An order that proves `key` linearizable: places in [`History::operations`]. `None` unless the
+/// Returns a linearization of `key` as indices into [`History::operations`], or `None` unless the
 /// key is valid.
 ///
-/// It costs as much as the check, which therefore does not make it unasked.
+/// This costs as much as the check itself, so the check does not compute it.
 pub fn linearization(history: &History, key: Option<KeyId>) -> Option<Vec<usize>> {
     linearization_with(history, key, &Options::default())
 }
 
-/// [`linearization`] within a budget.
+/// Like [`linearization`], but with the given budget and thread count.
 pub fn linearization_with(
     history: &History,
     key: Option<KeyId>,
@@ -194,7 +194,7 @@ pub fn linearization_with(
     key::order(&facts, by_key.places(key), options)
 }
 
-/// What judging any key needs to know of the whole history.
+/// Computes the history-wide tables that checking any key needs.
 fn prepared(history: &History, threads: usize) -> (Facts<'_>, ByKey) {
     let threads = parallel::worth(threads, history.operations.len());
     parallel::both(threads, || Facts::of(history, threads), || ByKey::of(history))

@@ -1,13 +1,13 @@
-//! Sorting and searching what is nearly in order: clusters stand in the order of their writes'
-//! invocations and are wanted in that of their first returns, so that each is only a few places
-//! from where it belongs, however long the history is.
+//! Sorts and searches nearly sorted data. Clusters are created in order of their writes'
+//! invocations and needed in order of their first returns, so each is only a few positions out,
+//! however long the history.
 
-/// Moves per item after which the items are not nearly sorted. A general sort of ten million costs
-/// about as much.
+/// Average moves per item after which insertion sort gives up. A general sort of ten million items
+/// costs about as much.
 const MOVES_PER_ITEM: usize = 24;
 
-/// Sorts by `key`, which must be different for all items: by insertion, which costs as much as the
-/// items are out of place, or by a general sort once that turns out to be more.
+/// Sorts by `key`, which must be unique. Uses insertion sort, and falls back on a general sort if
+/// the items are too far out of order.
 pub(super) fn sort_by_key<T: Copy, K: Ord>(items: &mut [T], key: impl Fn(&T) -> K) {
     let mut moves_left = items.len().saturating_mul(MOVES_PER_ITEM);
     for place in 1..items.len() {
@@ -26,8 +26,7 @@ pub(super) fn sort_by_key<T: Copy, K: Ord>(items: &mut [T], key: impl Fn(&T) -> 
     }
 }
 
-/// How many items of a sorted slice come before what is looked for, as `partition_point` tells; the
-/// nearer `near` is to that, the faster.
+/// Like `partition_point`, but gallops outwards from the hint `near`, so a close hint is faster.
 pub(super) fn partition_point_near<T>(
     sorted: &[T],
     near: usize,

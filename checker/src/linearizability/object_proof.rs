@@ -1,5 +1,4 @@
-//! What proves an object's verdict, as one value that can be saved and replayed, whatever the
-//! model.
+//! Defines the serialisable, replayable proof of an object's verdict under any model.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,19 +11,19 @@ use crate::history::by_key::ByKey;
 use crate::model::ModelChoice;
 use crate::verdict::Verdict;
 
-/// One object's verdict and what proves it.
+/// One object's verdict and its evidence.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum ObjectProof {
-    /// Of a register of one key.
+    /// The proof for a single-key register.
     Register(Proof),
-    /// Of anything else.
+    /// The proof for any other kind of object.
     Other(ModelProof),
 }
 
 impl ObjectProof {
-    /// The proofs of what was found out about a history's objects. Orders of registers are looked
-    /// for here, which costs as much as the check did; all else is at hand.
+    /// Builds the proofs for the results in `objects`. Register linearizations are recomputed,
+    /// which costs as much as the check; all other evidence is already available.
     pub fn of_all(
         history: &History,
         choice: ModelChoice,
@@ -44,15 +43,15 @@ impl ObjectProof {
                 ObjectProof::Other(proof)
             }
         };
-        // With more memory it may be found. What takes longer than a share of the work is tried
-        // with all of it at once.
+        // Report a missing order as a memory cutoff, so that the object is retried once with the
+        // full budget.
         let lost = |proof: &ObjectProof, budget: &Budget| {
             (proof.reason() == Some(LOST)).then_some(Ended::Bytes(budget.bytes))
         };
         judged(objects, options, |object| object.operations() as u64, of, lost)
     }
 
-    /// The verdict it stands for.
+    /// Returns the verdict that the proof claims.
     pub fn verdict(&self) -> Verdict {
         match self {
             ObjectProof::Register(proof) => proof.verdict,
@@ -60,7 +59,7 @@ impl ObjectProof {
         }
     }
 
-    /// The order of a valid object.
+    /// Returns the linearization of a valid object.
     pub(super) fn order(&self) -> Option<&[usize]> {
         match self {
             ObjectProof::Register(proof) => proof.order.as_deref(),
@@ -68,7 +67,7 @@ impl ObjectProof {
         }
     }
 
-    /// Why an object is unknown.
+    /// Returns the reason for an unknown verdict.
     pub(super) fn reason(&self) -> Option<&str> {
         match self {
             ObjectProof::Register(proof) => proof.reason.as_deref(),
@@ -76,7 +75,7 @@ impl ObjectProof {
         }
     }
 
-    /// What a sentence calls the object, as it came.
+    /// Returns the object's unescaped name for use in messages.
     pub(super) fn name(&self) -> String {
         match self {
             ObjectProof::Register(Proof { key: Some(name), .. }) => format!("key `{name}`"),
@@ -86,7 +85,7 @@ impl ObjectProof {
     }
 }
 
-/// Why a valid key is unknown in a proof.
+/// Reason recorded for a valid key whose linearization could not be recomputed.
 const LOST: &str = "the object is linearizable, but the check was stopped before a linearization order was \
      recorded";
 

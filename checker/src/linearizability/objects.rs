@@ -1,5 +1,5 @@
-//! Every object of a history by the model asked for: registers by the algorithms of their own, all
-//! else by [`general`](super::general).
+//! Checks every object of a history against the requested model: registers with their own
+//! algorithms, and everything else with [`general`](super::general).
 
 use std::borrow::Cow;
 
@@ -13,17 +13,17 @@ use crate::model::ModelChoice;
 use crate::seconds::digits_of;
 use crate::verdict::Verdict;
 
-/// What was found out about one object.
+/// Result of checking one object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ObjectResult {
-    /// A register of one key.
+    /// The result for a single-key register.
     Register(KeyResult),
-    /// Anything else.
+    /// The result for any other kind of object.
     Other(ModelResult),
 }
 
-/// Judges every object of a history by a model, in the order of their first operations. However
-/// many are judged at once, together they keep within the budget's memory.
+/// Checks every object of a history against a model, in the order of their first operations.
+/// Concurrent checks together stay within the budget's memory.
 pub fn check_objects(
     history: &History,
     choice: ModelChoice,
@@ -46,15 +46,15 @@ pub fn check_objects(
     }
 }
 
-/// Every key as a register of its own. What nobody knows and names no key may have changed any of
-/// them: then no key is known.
+/// Checks each key as a separate register. An unsupported keyless operation may have changed any
+/// key, so it makes all of them unknown.
 fn registers(history: &History, options: &Options<'_>) -> Vec<ObjectResult> {
     let is_stranger = |operation: &&Operation| {
         operation.key.is_none()
             && matches!(operation.f, Function::Other(_))
             && operation.outcome != Outcome::Fail
     };
-    // Without a name that is no register's there is none.
+    // Such an operation exists only if the history has custom function names.
     let stranger = (!history.functions.is_empty())
         .then(|| history.operations.iter().find(is_stranger))
         .flatten();
@@ -80,10 +80,10 @@ fn registers(history: &History, options: &Options<'_>) -> Vec<ObjectResult> {
     results.map(ObjectResult::Register).collect()
 }
 
-/// Longest name of a function in a reason, in characters.
+/// Maximum characters of a function name quoted in an unknown verdict's reason.
 const FUNCTION_CHARS_MAX: usize = 40;
 
-/// Which limit left a key unknown, if one of this budget did.
+/// Returns the limit of `budget` that left the key undecided, if any.
 pub(super) fn ended(result: &KeyResult, budget: &Budget) -> Option<Ended> {
     let reason = result.reason.as_ref()?;
     let limits = [Ended::Configurations(budget.configurations), Ended::Bytes(budget.bytes)];
@@ -100,7 +100,7 @@ fn unknown(result: KeyResult, reason: String) -> KeyResult {
     }
 }
 
-/// A plain register has no compare-and-set: a key with one is not judged by what it lacks.
+/// Marks keys that have a compare-and-set as unknown, because a plain register does not support it.
 fn without_cas(history: &History, results: Vec<ObjectResult>) -> Vec<ObjectResult> {
     let mut first_cas: Vec<Option<u64>> = vec![None; history.keys.len() + 1];
     for operation in history.operations.iter().filter(|operation| operation.f == Function::Cas) {
@@ -120,15 +120,15 @@ fn without_cas(history: &History, results: Vec<ObjectResult>) -> Vec<ObjectResul
     results.collect()
 }
 
-/// The violation that was certain first.
+/// Returns the invalid object whose violation became certain first.
 pub fn first_violation_of(results: &[ObjectResult]) -> Option<&ObjectResult> {
     let invalid = results.iter().filter(|result| result.verdict() == Verdict::Invalid);
     invalid.min_by_key(|result| result.certain_ns())
 }
 
 impl ObjectResult {
-    /// What may have been changed by an operation that nobody understands is not valid. What is
-    /// invalid stays so: the operation was judged as one that may have happened or not.
+    /// Downgrades a valid result to unknown if the doubtful operation may have changed this object.
+    /// An invalid result stays, because the operation was checked as indeterminate.
     pub(crate) fn take_doubt(&mut self, history: &History, doubt: &Doubt) {
         let key = history.operations.get(doubt.place).and_then(|operation| operation.key);
         if self.verdict() != Verdict::Valid {
@@ -154,7 +154,8 @@ impl ObjectResult {
         }
     }
 
-    /// [`Valid`](Verdict::Valid), [`Unknown`](Verdict::Unknown) or [`Invalid`](Verdict::Invalid).
+    /// Returns [`Valid`](Verdict::Valid), [`Unknown`](Verdict::Unknown) or
+    /// [`Invalid`](Verdict::Invalid).
     pub fn verdict(&self) -> Verdict {
         match self {
             ObjectResult::Register(result) => result.verdict,
@@ -162,7 +163,8 @@ impl ObjectResult {
         }
     }
 
-    /// Its key, the first if operations join several; `None` for operations without one.
+    /// Returns the object's key (the first, if operations join several), or `None` for keyless
+    /// operations.
     pub fn key(&self) -> Option<KeyId> {
         match self {
             ObjectResult::Register(result) => result.key,
@@ -170,7 +172,7 @@ impl ObjectResult {
         }
     }
 
-    /// How many operations it has, whatever their outcome.
+    /// Returns the number of operations on the object, whatever their outcome.
     pub fn operations(&self) -> usize {
         match self {
             ObjectResult::Register(result) => result.operations,
@@ -178,7 +180,7 @@ impl ObjectResult {
         }
     }
 
-    /// How it was decided.
+    /// Returns the name of the algorithm that decided the object.
     pub fn algorithm(&self) -> &'static str {
         match self {
             ObjectResult::Register(result) => result.algorithm,
@@ -186,7 +188,7 @@ impl ObjectResult {
         }
     }
 
-    /// When a violation was certain, in nanoseconds.
+    /// Returns the time at which the violation became certain, if the object is invalid.
     pub fn certain_ns(&self) -> Option<u64> {
         match self {
             ObjectResult::Register(result) => result.certain_ns,
@@ -197,8 +199,8 @@ impl ObjectResult {
         }
     }
 
-    /// Its name as it came: a key, `a, b` for keys that are judged together, `a/5` for an element
-    /// of a set; `None` for operations without a key.
+    /// Returns the unescaped name: a key, `a, b` for joined keys, or `a/5` for a set element.
+    /// `None` for keyless operations.
     pub fn name<'a>(&'a self, history: &'a History) -> Option<Cow<'a, str>> {
         let key = || self.key().and_then(|key| history.keys.get(key.index())).map(Cow::Borrowed);
         match self {
@@ -209,8 +211,8 @@ impl ObjectResult {
         }
     }
 
-    /// Why it is unknown, lower case, without a full stop: what ended the search, where, and how
-    /// far the object is proved.
+    /// Returns why the object is unknown, in lower case and without a full stop: what stopped the
+    /// search, where, and how far the object is proved.
     pub fn reason(&self, history: &History) -> Option<String> {
         match self {
             ObjectResult::Register(result) => result.reason.clone(),
@@ -221,7 +223,7 @@ impl ObjectResult {
         }
     }
 
-    /// What proves it invalid, for a person.
+    /// Returns the human-readable evidence for an invalid object.
     pub fn witness(&self, history: &History, choice: ModelChoice) -> Option<Witness> {
         match self {
             ObjectResult::Register(result) => Witness::of(history, result),

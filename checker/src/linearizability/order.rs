@@ -1,4 +1,5 @@
-//! The other proof: an order of a valid key's operations that anybody can replay.
+//! Builds the linearization of a key that the zones algorithm found valid, as a proof that can be
+//! replayed.
 
 use super::meaning::{Facts, Meaning};
 use super::nearly_sorted::{self, partition_point_near};
@@ -7,15 +8,14 @@ use super::value_index::ValueIndex;
 use super::zones::{Cluster, Zones};
 use crate::history::values::ValueId;
 
-/// An order of the operations of the `zones` that a register allows and that never puts an
-/// operation before one that had returned when it began. Exists whenever the zones contradict
-/// nothing and nothing was set aside. Failed compare-and-sets that only say what they did not see
-/// are not in it; [`failed`](super::failed) puts them in.
+/// Returns an order of the operations in `zones` that respects register semantics and real time.
+/// One exists whenever the zones have no conflict and nothing was set aside. Failed
+/// compare-and-sets that report no value are omitted; [`failed_cas`](super::failed_cas) inserts
+/// them.
 ///
-/// Clusters with `f < s` (forward zones) cannot be moved: they stand in the order of `f`, and do
-/// not cross. Any other cluster has a moment that lies in all its operations; it goes there, at
-/// `s`, or to the end of the forward zone that covers `s` (it reaches that far, else the two would
-/// contradict each other).
+/// Clusters with `f < s` (forward zones) are fixed: they are ordered by `f` and do not overlap. In
+/// any other cluster, all operations share a common instant. Such a cluster is placed at `s`, or at
+/// the end of the forward zone that covers `s`, which it must reach or the two would conflict.
 pub(super) fn linearization(facts: &Facts<'_>, zones: &Zones, reads: &Reads) -> Vec<u32> {
     let clusters = in_order(&zones.clusters);
     let mut order = Vec::with_capacity(reads.reads.len() + 2 * clusters.len());
@@ -30,7 +30,7 @@ pub(super) fn linearization(facts: &Facts<'_>, zones: &Zones, reads: &Reads) -> 
     order
 }
 
-/// The places of the clusters, in the order in which they can stand.
+/// Returns the indices of `clusters` in linearization order.
 fn in_order(clusters: &[Cluster]) -> Vec<u32> {
     let is_forward = |cluster: &Cluster| cluster.first_ns < cluster.last_ns;
     let forward = clusters.iter().filter(|cluster| is_forward(cluster));
@@ -56,10 +56,10 @@ fn in_order(clusters: &[Cluster]) -> Vec<u32> {
     positioned.into_iter().map(|(.., place)| place).collect()
 }
 
-/// The operations that saw a value, by value and invocation.
+/// The operations that observed a value, grouped by value and sorted by invocation.
 pub(super) struct Reads {
     slots: ValueIndex,
-    /// Where each slot's reads end; they begin where those of the slot before end.
+    /// End offset of each slot's reads. A slot starts where the previous one ends.
     ends: Vec<u32>,
     reads: Vec<(i64, u32)>,
 }

@@ -1,8 +1,8 @@
-//! What proves a key's verdict, as one line of a file that anybody can replay: an order of the
-//! operations, or a certificate.
+//! The proof of a key's verdict, stored as one line of a proof file: a linearization or a
+//! certificate.
 //!
-//! Operations are named by their places in [`History::operations`], which is the order of their
-//! invocations' lines, so a proof belongs to one file and stands beside it.
+//! Operations are identified by their index in [`History::operations`], which follows the order of
+//! the invocation lines. A proof is therefore valid for one history file, and is stored beside it.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,22 +12,23 @@ use crate::history::History;
 use crate::history::operation::KeyId;
 use crate::verdict::Verdict;
 
-/// One key's verdict and what proves it: exactly one of the three optional members, by the verdict.
+/// A register key's verdict and its evidence. The verdict determines which one of the three
+/// optional fields is set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Proof {
-    /// The key; null for operations without one.
+    /// The key's name, or null for keyless operations.
     pub key: Option<String>,
-    /// Valid, invalid or unknown.
+    /// The claimed verdict: valid, invalid or unknown.
     pub verdict: Verdict,
-    /// Of a valid key: the places in [`History::operations`] of everything that happened, in an
-    /// order that a register allows.
+    /// For a valid key, a linearization of the operations that took effect, as indices into
+    /// [`History::operations`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub order: Option<Vec<usize>>,
-    /// Of an invalid key: the operations that contradict each other, and how.
+    /// For an invalid key, the conflicting operations and the kind of conflict.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<Certificate>,
-    /// Of an unknown key: why nobody knows.
+    /// For an unknown key, the reason why it is undecided.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
@@ -43,19 +44,18 @@ impl Proof {
         }
     }
 
-    /// The proof of what a check found out about one key. [`proofs`](super::proofs) makes those of
-    /// all keys at once.
+    /// Builds the proof of one key's `result`. Use [`proofs`](super::proofs) to build those of all
+    /// keys at once.
     pub fn of(history: &History, result: &KeyResult, options: &Options<'_>) -> Proof {
         let is_valid = result.verdict == Verdict::Valid;
         let order = is_valid.then(|| linearization_with(history, result.key, options));
         Proof::new(history, result, order.flatten())
     }
 
-    /// Replays the proof on the history. An unknown key proves nothing, and there is nothing to
-    /// replay.
+    /// Checks the proof against `history`. An unknown verdict claims nothing, so it always passes.
     ///
     /// # Errors
-    /// If the history has no such key, the proof lacks what its verdict needs, or what it says does
+    /// If the history has no such key, the fields do not match the verdict, or the evidence does
     /// not hold.
     pub fn verify(&self, history: &History) -> Result<(), Rejection> {
         let key = self.key_in(history)?;

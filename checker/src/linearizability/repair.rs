@@ -1,17 +1,16 @@
-//! Failed compare-and-sets that fit nowhere into an order: a stretch of the order around them is
-//! put in another order.
+//! Repairs a linearization into which some failed compare-and-sets do not fit, by reordering a
+//! segment around each.
 //!
-//! **Why the pieces make a whole.** A *stretch* is the part of an order between two places of it.
-//! What stands before it keeps standing before it, and what stands behind it behind, so whatever
-//! order its operations get, time allows the whole exactly if it allows the stretch. It begins with
-//! the value that the order has there, and behind it stands a write that finds nothing, or nothing
-//! at all, so no later operation notices what it ends with. A failed compare-and-set may go into a
-//! stretch if all places at which time allows it lie in there: then nothing before or behind the
-//! stretch forbids it any place within. Stretches that touch become one. So an order of each
-//! stretch that the frontier finds, put in place of the old one, is an order of all.
+//! **Why local reordering is sound.** A *segment* is a contiguous part of the order. Its neighbours
+//! stay on their sides, so the whole order respects real time exactly if the reordered segment
+//! does. A segment starts with the value that the order has there. It is followed by a plain write
+//! or by nothing, so no later operation observes its final value. A failed compare-and-set may join
+//! a segment that contains all of its real-time positions, since nothing outside then constrains
+//! it. Touching segments are merged. Replacing each segment by a linearization from the frontier
+//! search thus gives a linearization of the key.
 //!
-//! A stretch that has no order proves nothing: a longer one may have. What proves that there is
-//! none at all is a [`window`](super::window) in time, and both grow in turns.
+//! A segment without a linearization proves nothing, because a longer one may have one. Only a
+//! [`window`](super::window) in time refutes the key, so segments and windows grow in turns.
 
 use rustc_hash::FxHashSet;
 
@@ -24,36 +23,36 @@ use super::window::{Window, around};
 use crate::history::History;
 use crate::sorting::LightSort as _;
 
-/// What became of an order and the failed compare-and-sets that did not fit into it.
+/// Result of repairing an order into which some failed compare-and-sets did not fit.
 pub(super) enum Repaired {
-    /// An order with all of them.
+    /// A linearization that includes all failed compare-and-sets.
     Valid(Vec<u32>),
-    /// Operations that no order explains.
+    /// A window of operations that has no linearization.
     Invalid(Window),
-    /// Neither was found near them.
+    /// The local search found neither a linearization nor a counterexample.
     Open,
 }
 
-/// Writes on either side of those around a failed compare-and-set, in the first attempt, and how
-/// much more in each further one.
+/// Number of writes included on each side of a failed compare-and-set in the first attempt. Each
+/// retry multiplies it by `MARGIN_FACTOR`.
 const MARGIN_MIN: usize = 2;
 const MARGIN_FACTOR: usize = 4;
 
-/// Where the whole key is searched instead.
+/// Margin beyond which repair gives up, and the whole key is searched instead.
 const MARGIN_MAX: usize = 1_000;
 
-/// Configurations that one stretch may cost, per operation in it.
+/// Search budget of one segment, in configurations per operation.
 const CONFIGURATIONS_PER_OPERATION: u64 = 1_000;
 
-/// Compare-and-sets for which a contradiction is looked for in one attempt: each costs a pass
-/// through the key.
+/// Maximum number of compare-and-sets per attempt around which a counterexample is sought. Each
+/// costs a pass over the key.
 const WINDOWS_MAX: usize = 4;
 
-/// Unread writes of unknown outcome that are offered to one stretch.
+/// Maximum number of unread indeterminate writes offered to one segment.
 const UNREAD_MAX: usize = 4;
 
-/// Puts all into an order, if it can. `places` are all operations of the key, `unread` its writes
-/// that need not have happened.
+/// Tries to fit the unplaced compare-and-sets into the order. `indices` lists all operations of the
+/// key, and `unread` its writes that need not have taken effect.
 pub(super) fn repaired<'a>(
     facts: &'a Facts<'a>,
     places: &[u32],
@@ -87,15 +86,15 @@ pub(super) fn repaired<'a>(
     }
 }
 
-/// Part of an order, and what is to be put into it.
+/// A range of positions in the order, and the failed compare-and-sets to insert there.
 struct Stretch {
     from: usize,
     to: usize,
     failed: Vec<Place>,
 }
 
-/// The order with some stretches put in another order, and the failed compare-and-sets for which
-/// none was found.
+/// Reorders a segment around each unplaced compare-and-set. Returns the new order and those still
+/// unplaced.
 fn attempt(
     facts: &Facts<'_>,
     placed: &Placed<'_>,
@@ -122,7 +121,7 @@ fn attempt(
     (next, left)
 }
 
-/// The stretches around those that are left, in their order; no two of them touch.
+/// Returns the segments around the unplaced compare-and-sets, sorted, with touching ones merged.
 fn stretches(facts: &Facts<'_>, placed: &Placed<'_>, margin: usize) -> Vec<Stretch> {
     let placement = &placed.placement;
     let order = placement.order();
@@ -154,7 +153,7 @@ fn stretches(facts: &Facts<'_>, placed: &Placed<'_>, margin: usize) -> Vec<Stret
     stretches
 }
 
-/// Another order of a stretch, with all that is to be put into it.
+/// Searches for a linearization of `segment` that includes its failed compare-and-sets.
 fn reordered(
     history: &History,
     stretch: &Stretch,
@@ -176,11 +175,11 @@ fn reordered(
     Some(found)
 }
 
-/// Writes of unknown outcome that nobody read: none is in an order, and each may be put into it
-/// once, anywhere behind its invocation.
+/// Indeterminate writes that no read observed and that are not in the order. Each may be inserted
+/// once, anywhere after its invocation.
 struct Unread<'a> {
     times: Times<'a>,
-    /// By invocation.
+    /// Operation indices, in invocation order.
     writes: Vec<u32>,
 }
 
@@ -194,7 +193,7 @@ impl<'a> Unread<'a> {
         Unread { times, writes }
     }
 
-    /// The last of those that may stand before everything that returned at `time_ns` or later.
+    /// Returns the last `UNREAD_MAX` writes invoked at or before `time_ns`.
     fn before(&self, time_ns: i64) -> Vec<u32> {
         let end = self
             .writes

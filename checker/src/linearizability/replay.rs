@@ -1,9 +1,9 @@
-//! The verifier of a proof file: replays orders, checks claims, and sees to it that nothing was
-//! left out. It searches nothing.
+//! Verifies a proof file: replays the orders, checks the claims and windows, and ensures that no
+//! operation is omitted. It never searches the whole history.
 //!
-//! Of the checker it uses only what an operation means to a model ([`Model`]), when it was, and the
-//! verifiers of single certificates. Orders of registers too are replayed here by the model, which
-//! the algorithms that found them do not know. One pass over the history and one over the proof.
+//! It shares with the checker only the [`Model`] semantics, the operations' intervals and the
+//! verifiers of single certificates. Register orders too are replayed through the model, which the
+//! register algorithms do not use. It makes one pass over the history and one over the proof.
 
 use std::borrow::Cow;
 
@@ -22,31 +22,31 @@ use crate::model::{
 };
 use crate::verdict::Verdict;
 
-/// What a proof proves.
+/// The conclusion that a verified proof file supports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Proved {
-    /// Every operation that says something stands in an order that its object allows.
+    /// Every relevant operation appears in a valid linearization of its object.
     Valid,
-    /// An object is not linearizable: how many are proved so.
+    /// This many objects are proved not linearizable.
     Invalid(usize),
-    /// Not everything is covered: what is not.
+    /// The proofs do not cover the whole history. The text describes the first gap.
     Open(String),
 }
 
-/// Why a proof is wrong.
+/// An error found while verifying a proof file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{why}")]
 pub struct Wrong {
-    /// Which of the proofs, counted from 0; `None` if all of them together lack something.
+    /// Index of the faulty proof, from 0, or `None` if the fault is in the proofs as a whole.
     pub proof: Option<usize>,
-    /// What does not hold, lower case, without a full stop.
+    /// Description of the fault, in lower case, without a full stop.
     pub why: String,
 }
 
 /// Replays the proofs of all objects of a history.
 ///
 /// # Errors
-/// If one of them is wrong, or an operation is missing in the order of its object.
+/// If a proof does not hold, or an object's order omits one of its operations.
 pub fn replay(
     history: &History,
     choice: ModelChoice,
@@ -58,7 +58,7 @@ pub fn replay(
         ModelChoice::Kv if has_lists(history) => Replay::of(history, &Lists, choice).all(proofs),
         ModelChoice::Kv => Replay::of(history, &KvInPlace, choice).all(proofs),
         ModelChoice::Counter if returns_numbers(history) => {
-            // The new values or the old ones, the same throughout.
+            // Adds return either the new value or the old one, consistently throughout.
             let replay = |after| {
                 Replay::of(history, &ReturningCounter::of(history, after), choice).all(proofs)
             };
@@ -81,7 +81,7 @@ pub fn replay(
     }
 }
 
-/// Something that only one order may be about: an object, by its key's name, or a part of it.
+/// An object (by key name) or one member of it. At most one order may cover it.
 #[derive(PartialEq, Eq, Hash)]
 struct Touched<'a>(Option<Cow<'a, str>>, Option<Value>);
 
@@ -89,9 +89,9 @@ struct Replay<'a, M: Model> {
     history: &'a History,
     model: &'a M,
     choice: ModelChoice,
-    /// By place: whether some order has it.
+    /// For each operation index, whether some order contains it.
     used: Vec<bool>,
-    /// Which proof's order is about what.
+    /// Index of the proof whose order covers each object.
     owners: FxHashMap<Touched<'a>, usize>,
 }
 
@@ -144,8 +144,8 @@ impl<'a, M: Model> Replay<'a, M> {
         })
     }
 
-    /// Replays one order: each operation once, none after one that began after its return, each
-    /// step allowed.
+    /// Replays one order, checking that each operation appears once, respects real time and is
+    /// allowed by the model.
     fn order(&mut self, number: usize, order: &[usize]) -> Result<(), String> {
         let mut state = self.model.initial();
         let mut latest_ns = i64::MIN;
@@ -182,7 +182,7 @@ impl<'a, M: Model> Replay<'a, M> {
         Ok(())
     }
 
-    /// Checks what is said to refute an object; a reason if that cannot be replayed.
+    /// Checks the evidence of an invalid verdict. Returns a reason if it cannot be replayed.
     fn refuted(&self, proof: &ObjectProof) -> Result<Option<String>, String> {
         let places = match proof {
             ObjectProof::Register(proof) => {
@@ -193,7 +193,8 @@ impl<'a, M: Model> Replay<'a, M> {
         let places = places.ok_or("the proof's verdict is invalid, but it contains no evidence")?;
         let first = places.first().and_then(|&place| self.history.operations.get(place));
         let key = first.ok_or("the proof refers to no operation of this history")?.key;
-        // What nobody knows may explain anything in its object, and without a key in any.
+        // An unsupported operation could explain anything in its object, or in any object if it has
+        // no key.
         let stranger = |operation: &&Operation| {
             let call = Call::of(self.history, operation);
             meaning(self.model, &call).is_err()
@@ -235,7 +236,8 @@ impl<'a, M: Model> Replay<'a, M> {
         }
     }
 
-    /// Whether a transaction touches this key, which then is no register of its own.
+    /// Returns whether a transaction touches `key`, which then cannot be checked as a separate
+    /// register.
     fn spans(&self, key: Option<KeyId>) -> bool {
         let name = key.and_then(|key| self.history.keys.get(key.index()));
         self.choice == ModelChoice::Kv
@@ -248,8 +250,8 @@ impl<'a, M: Model> Replay<'a, M> {
             })
     }
 
-    /// What says something, happened and stands in no order: an error if its object has one, else
-    /// what is not covered.
+    /// Looks for required operations that appear in no order. Fails if their object has an order,
+    /// and otherwise describes the first one.
     fn covered(&self) -> Result<Option<String>, Wrong> {
         for touched in self.owners.keys() {
             let Touched(key, part) = touched;
@@ -314,7 +316,7 @@ fn touched<'a, M: Model>(model: &M, call: &Call<'a>) -> Vec<Touched<'a>> {
     }
 }
 
-/// The places of everything that touches what the operations at `places` touch.
+/// Returns the indices of all operations that share an object with the operations at `indices`.
 pub(super) fn related<'a, M: Model>(history: &'a History, model: &M, places: &[usize]) -> Vec<u32> {
     let of = |operation: &'a Operation| touched(model, &Call::of(history, operation));
     let named = places.iter().filter_map(|&place| history.operations.get(place));

@@ -1,32 +1,30 @@
-//! Many objects judged within one budget of memory, such that a hard one hides nothing of the
-//! others.
+//! Checks many objects within one memory budget, so that a hard object does not starve the others.
 //!
-//! All objects get a small share of work first, then those that it did not suffice for a larger
-//! one, and so on up to the whole budget of each: whatever ends the check early, the easy ones are
-//! decided. However many searches run at the same time, together they hold no more than the
-//! budget's memory: each gets a share of it, a few objects at once; those that this does not
-//! suffice for are judged one after another, each with all of it. What an object ends with depends
-//! on the budget alone, never on how many threads there are or which was faster.
+//! Every object first gets a small work budget. Undecided ones are retried with larger budgets, up
+//! to the full one, so the easy objects are decided even if the check is stopped early. Concurrent
+//! searches each get a fixed share of the memory, and together never exceed the budget. Objects
+//! that outgrow their share are then checked one at a time with all of it. Results depend only on
+//! the budget, never on the thread count or timing.
 
 use super::{Budget, Ended, Options};
 use crate::parallel;
 
-/// Into how many shares the memory is cut, and so the most objects that are judged at once.
+/// Number of shares into which memory is divided, and so the most objects checked at once.
 const SHARES: usize = 8;
 
-/// The parts of the work that objects get in turn: with the usual budget a fifth of a second, some
-/// seconds, and all.
+/// Divisors of the work budget in successive rounds. By default they allow a fifth of a second, a
+/// few seconds, and the full budget.
 const PARTS: [u64; 3] = [256, 16, 1];
 
-/// The part that objects get before that if they have few operations in all. Most are decided by it,
-/// in less time than other threads take to start.
+/// Divisor for an extra, single-threaded first round on small histories. It decides most objects
+/// faster than threads could start.
 const FIRST_PART: u64 = 8_192;
 
-/// How long items may take in all to be few.
+/// Total weight below which the quick first round is run.
 const FEW: u64 = 2_000;
 
-/// The results of `judge` for each item, in the items' order. `weight` says how long an item may
-/// take; `ended` why a result was not decided, if a limit was the reason.
+/// Runs `check` on each item and returns the results in item order. `weight` estimates an item's
+/// cost, and `cutoff` returns the limit that left a result undecided, if any.
 pub(super) fn judged<T: Sync, R: Send>(
     items: &[T],
     options: &Options<'_>,
@@ -39,7 +37,7 @@ pub(super) fn judged<T: Sync, R: Send>(
     }
     let mut results: Vec<Option<R>> = items.iter().map(|_| None).collect();
     let mut open: Vec<usize> = (0..items.len()).collect();
-    // Those that want more memory than a share.
+    // Items that need more memory than one share.
     let mut large = Vec::new();
     let are_few = items.iter().map(&weight).sum::<u64>() < FEW;
     for part in are_few.then_some(FIRST_PART).into_iter().chain(PARTS) {
@@ -80,7 +78,7 @@ mod tests {
 
     use super::*;
 
-    /// Items need so many bytes; a result is what was found, or `None` if they did not suffice.
+    /// Checks items that each need some bytes. A result is `None` if the budget was too small.
     fn run(threads: usize, most_held: &AtomicU64) -> Vec<Option<u64>> {
         let items = [10_u64, 90, 12, 101, 13, 700, 12, 900, 1, 2, 3, 4];
         let options =

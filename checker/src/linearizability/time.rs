@@ -1,28 +1,27 @@
-//! When operations certainly came before one another.
+//! Defines references to register operations and their real-time precedence.
 
 use serde::{Deserialize, Serialize};
 
 use crate::history::History;
 
-/// One operation of a history by its place in [`History::operations`], or the write of null before
-/// time.
+/// An index into [`History::operations`], or the register's implicit initial write of null.
 ///
-/// Ordered by place, the initial write last. Serialized as the place, or null.
+/// Ordered by index, with the initial write last. Serialised as the index, or null.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "Option<u32>", into = "Option<u32>")]
 pub struct Place(u32);
 
 impl Place {
-    /// The value a register has before any write: as if null had been written before time.
+    /// The implicit write of null that precedes every operation.
     pub const INITIAL: Place = Place(u32::MAX);
 
-    /// The operation at `place`. A file has fewer than 2^32 lines, so places fit.
+    /// Refers to the operation at `index`. A file has fewer than 2^32 lines, so indices fit.
     #[inline]
     pub(super) fn of(place: u32) -> Place {
         Place(place)
     }
 
-    /// The place in [`History::operations`]; `None` for the initial write.
+    /// Returns the index into [`History::operations`], or `None` for the initial write.
     #[inline]
     pub fn operation(self) -> Option<usize> {
         (self != Place::INITIAL).then_some(self.0 as usize)
@@ -41,11 +40,11 @@ impl From<Place> for Option<u32> {
     }
 }
 
-/// The times of a history's operations on the extended line: the initial write is before all of it,
-/// the return of an unknown outcome after.
+/// The invocation and return times of a history's operations. The initial write is at minus
+/// infinity, and an indeterminate operation returns at plus infinity.
 ///
-/// `a` certainly came before `b` exactly if `returned_ns(a) < invoked_ns(b)`. Where clocks may
-/// differ by E, a return counts as E later: only what is further apart than E is in order.
+/// `a` precedes `b` exactly if `returned_ns(a) < invoked_ns(b)`. If clocks may differ by E, returns
+/// count as E later, so only operations more than E apart are ordered.
 #[derive(Clone, Copy)]
 pub(super) struct Times<'a> {
     history: &'a History,
@@ -53,9 +52,9 @@ pub(super) struct Times<'a> {
 }
 
 impl<'a> Times<'a> {
-    /// After everything that happened.
+    /// A time after every event.
     pub(super) const NEVER: i64 = i64::MAX;
-    /// Before everything that happened.
+    /// A time before every event.
     const ALWAYS: i64 = i64::MIN;
 
     pub(super) fn of(history: &'a History) -> Times<'a> {
@@ -84,8 +83,7 @@ impl<'a> Times<'a> {
         }
     }
 
-    /// When an operation was seen to take part: at its return, or at its invocation if it never
-    /// returned.
+    /// Returns the operation's return time, or its invocation time if it never returned.
     pub(super) fn seen_ns(&self, place: Place) -> i64 {
         match self.returned_ns(place) {
             Self::NEVER => self.invoked_ns(place),
@@ -94,7 +92,8 @@ impl<'a> Times<'a> {
     }
 }
 
-/// A time strictly between the two ends. The reader refuses what would be cut here.
+/// Clamps a time to lie strictly between the two infinities. The history reader rejects times that
+/// would be clamped.
 #[inline]
 fn finite(time_ns: u64) -> i64 {
     i64::try_from(time_ns).unwrap_or(i64::MAX).min(i64::MAX - 1)

@@ -1,5 +1,5 @@
-//! Objects whose operations say more than their model knows: a counter whose additions return a
-//! number, a store whose values are lists.
+//! Detects histories whose operations carry more information than the base model uses, and checks
+//! them with a richer model: counters whose adds return a number, and stores of lists.
 
 use super::Options;
 use super::general::{ModelResult, check_model_of};
@@ -8,7 +8,8 @@ use crate::history::operation::{Function, Operation};
 use crate::model::{Call, Echoes, Lists, ModelChoice, ReturningCounter, appends, returns_a_number};
 use crate::verdict::Verdict;
 
-/// The results for such a history; `None` if the model knows all that it says.
+/// Checks `history` with a richer variant of the model, or returns `None` if the base model
+/// suffices.
 pub(super) fn check(
     history: &History,
     choice: ModelChoice,
@@ -26,18 +27,18 @@ fn any(history: &History, says: fn(&Call<'_>) -> bool) -> bool {
     history.operations.iter().filter(other).any(|operation| says(&Call::of(history, operation)))
 }
 
-/// Whether a transaction appends to a list.
+/// Returns whether any transaction appends to a list.
 pub(crate) fn has_lists(history: &History) -> bool {
     history.functions.find("txn").is_some() && any(history, appends)
 }
 
-/// Whether an addition to a counter returned a number that is not just its argument again.
+/// Returns whether any counter add returned a number that is not just an echo of its argument.
 pub(super) fn returns_numbers(history: &History) -> bool {
     any(history, returns_a_number) || !Echoes::among(history, [].iter()).numbered().is_empty()
 }
 
-/// The numbers are those after the additions or those before them, one of them throughout. Only
-/// what fits neither is wrong.
+/// Checks a counter whose adds all return the new value, or all the old one. The history is invalid
+/// only if it fits neither convention.
 fn returning(history: &History, options: &Options<'_>) -> Vec<ModelResult> {
     let check = |after| check_model_of(history, &ReturningCounter::of(history, after), options);
     let worst =

@@ -1,33 +1,33 @@
-//! Which cluster a value has: an array where values are counted, as our workloads and most
-//! generators do, a hash map for the rest.
+//! Maps register values to clusters. Small integers, which Squall's workloads and most generators
+//! write, use an array; other values use a hash map.
 //!
-//! With ten million operations of one key the map alone would be 140 MB, touched at random twice
-//! per operation: half the time of the whole check. Counted values are written and read in about
-//! their own order, so that the array's part in use fits the cache.
+//! For ten million operations on one key, a hash map alone would take 140 MB and two random
+//! accesses per operation: half the time of the whole check. Sequential values are written and read
+//! roughly in order, so the active part of the array fits the cache.
 
 use rustc_hash::FxHashMap;
 
 use crate::history::values::ValueId;
 
-/// Stands in the array for a value without a cluster; there are fewer clusters than this.
+/// Array entry for a value without a cluster. Cluster indices are always smaller.
 const NONE: u32 = u32::MAX;
 
-/// The array has at most this many places per operation of the key. A map costs 18 to 37 bytes per
-/// value, so four places cost no more.
+/// Maximum array slots per operation of the key. A map costs 18 to 37 bytes per value, so four
+/// slots cost no more.
 const PLACES_PER_OPERATION: usize = 4;
 
-/// Clusters by value.
+/// A map from register values to cluster indices.
 pub(super) struct ValueIndex {
-    /// The cluster of each integer from 0, as far as one was written.
+    /// The cluster of each integer from 0 up to the largest one inserted.
     counted: Vec<u32>,
-    /// How long `counted` may become.
+    /// Maximum length of `dense`.
     counted_max: usize,
-    /// Everything else. Never iterated: its order is nobody's.
+    /// Clusters of all other values. Never iterated, because its order is arbitrary.
     others: FxHashMap<ValueId, u32>,
 }
 
 impl ValueIndex {
-    /// An empty index for the values of a key with so many operations.
+    /// Creates an empty index for a key with `count` operations.
     pub(super) fn for_operations(count: usize) -> ValueIndex {
         ValueIndex {
             counted: Vec::new(),
@@ -36,7 +36,7 @@ impl ValueIndex {
         }
     }
 
-    /// The value's cluster, if it has one.
+    /// Returns the cluster of `value`, if it has one.
     pub(super) fn get(&self, value: ValueId) -> Option<u32> {
         match self.place(value) {
             Some(place) => self.counted.get(place).copied().filter(|cluster| *cluster != NONE),
@@ -44,7 +44,7 @@ impl ValueIndex {
         }
     }
 
-    /// The value's cluster, which is `new` if it had none.
+    /// Returns the cluster of `value`, first assigning `new` if it has none.
     pub(super) fn get_or_insert(&mut self, value: ValueId, new: u32) -> u32 {
         let Some(place) = self.place(value) else {
             return *self.others.entry(value).or_insert(new);

@@ -1,10 +1,10 @@
-//! The verifier: replays a proof in one pass, knowing nothing of how it was found.
+//! Verifies a register proof in one pass, independently of how it was found.
 //!
-//! `replay` is all that `valid` rests on: fifty lines that share nothing with the algorithms but
-//! the history itself. What `invalid` rests on stands here, one short rule per kind of certificate;
-//! it shares with the algorithms what an operation means and the rule of precedence (`a` before `b`
-//! if a's return plus the clock error is before b's invocation), and for a window of more than
-//! twenty operations the search.
+//! A valid verdict relies only on `replay`: fifty lines that share nothing with the algorithms but
+//! the history. An invalid verdict relies on this file, which has one short rule per kind of
+//! certificate. These rules share with the algorithms the operations' effects, the precedence rule
+//! (`a` precedes `b` if a's return plus the clock error is before b's invocation) and, for windows
+//! of more than twenty operations, the search.
 
 mod replay;
 mod window;
@@ -21,7 +21,7 @@ use crate::history::History;
 use crate::history::operation::{Function, KeyId, Operation, Outcome};
 use crate::history::values::ValueId;
 
-/// Why a proof does not hold.
+/// The reason why a register proof was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Rejection(&'static str);
@@ -36,11 +36,11 @@ fn require(holds: bool, otherwise: &'static str) -> Result<(), Rejection> {
     if holds { Ok(()) } else { Err(Rejection(otherwise)) }
 }
 
-/// Replays `order` (places in [`History::operations`]) as a linearization of the register `key`.
+/// Replays `order` (indices into [`History::operations`]) as a linearization of the register `key`.
 ///
 /// # Errors
-/// If the order leaves out or repeats an operation, contradicts time, or a read sees another value
-/// than the last one written.
+/// If the order omits or repeats an operation, violates real time, or has a read that does not
+/// return the last value written.
 pub fn valid(history: &History, key: Option<KeyId>, order: &[usize]) -> Result<(), Rejection> {
     Replay::of(history).order(key, order)
 }
@@ -116,7 +116,7 @@ pub fn invalid(
             let twice = replaced.iter().find(|(_, by)| by.len() > 1);
             let (&value, _) = twice
                 .ok_or(Rejection("no value was replaced by two different compare-and-sets"))?;
-            // Nobody may have written it, or once; twice would explain both.
+            // The value must have at most one writer; two writes would explain both replacements.
             require(
                 check.writers.get(&value).is_none_or(|writers| writers.len() == 1),
                 "the replaced value was written more than once",
@@ -190,27 +190,27 @@ fn returned_before(history: &History, operation: &Operation, time_ns: u64) -> bo
 struct Check<'a> {
     history: &'a History,
     key: Option<KeyId>,
-    /// Who wrote each value, or may have.
+    /// The operations that wrote, or may have written, each value.
     writers: FxHashMap<ValueId, Vec<Place>>,
-    /// Who was refused to write it.
+    /// The failed operations that tried to write each value.
     refused: FxHashMap<ValueId, Vec<Place>>,
 }
 
-/// One step back from what an operation saw: the only writer of the value, and what it found if it
-/// is a compare-and-set.
+/// One link of a chain traced backwards: the only writer of a value and, for a compare-and-set, the
+/// value it replaced.
 struct Step {
     write: Place,
     found: Option<ValueId>,
 }
 
-/// Where the way back ends.
+/// The point where tracing a chain of writers backwards stops.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum End {
-    /// At a write, or at the null before time.
+    /// A plain write, or the initial write of null.
     Write,
-    /// At a value that nobody wrote.
+    /// A value that was never written.
     Unwritten(ValueId),
-    /// Where it already was.
+    /// A value that the trace has already visited.
     Circle,
 }
 
@@ -261,14 +261,14 @@ impl<'a> Check<'a> {
         Ok(Meaning::at(self.history, place))
     }
 
-    /// The value it found.
+    /// Returns the value that the operation observed, or an error if it observed none.
     fn found(&self, place: Place) -> Result<ValueId, Rejection> {
         self.meaning(place)?.found().ok_or(Rejection(
             "the certificate refers to an operation as a read, but it observed no value",
         ))
     }
 
-    /// The value it left.
+    /// Returns the value that the operation wrote, or an error if it wrote none.
     fn left(&self, place: Place) -> Result<ValueId, Rejection> {
         self.meaning(place)?.written().ok_or(Rejection(
             "the certificate refers to an operation as a write, but it wrote no value",
@@ -284,8 +284,8 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// From an operation back over the only writers of what it and they found. Whatever is on the
-    /// way happened if the operation did.
+    /// Follows observed values back from `from` through their unique writers. If `from` took
+    /// effect, so did every writer returned.
     fn back(&self, from: Place) -> Result<(Vec<Step>, End), Rejection> {
         let mut steps = Vec::new();
         let mut seen = FxHashSet::default();
@@ -324,8 +324,8 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Whether a chain leads from what `first` left or found to `then`, with at least one step
-    /// between.
+    /// Returns whether a chain of at least one link leads from the value that `first` wrote or
+    /// observed to `then`.
     fn leads(&self, first: Place, then: Place) -> Result<bool, Rejection> {
         let (steps, _) = self.back(then)?;
         let replaced = steps.iter().any(|step| {
@@ -341,8 +341,8 @@ impl<'a> Check<'a> {
         Ok(known || self.back(shown_by)?.0.iter().any(|step| step.write == place))
     }
 
-    /// The first write of the chain that the operations of a side belong to, and the value it
-    /// wrote.
+    /// Checks that the operations of `side` belong to one chain. Returns the chain's first write
+    /// and its value.
     fn side(&self, side: &Side) -> Result<(Place, ValueId), Rejection> {
         let value = self.left(side.write)?;
         for place in [side.returned_first, side.began_last] {

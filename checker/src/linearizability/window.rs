@@ -1,18 +1,18 @@
-//! The witness of a search: the shortest stretch of the history that no order explains, without the
-//! values it does not need.
+//! Shrinks a failed register search to a counterexample: a short time window without a
+//! linearization, stripped of the values it does not need.
 //!
-//! Three cuts keep a linearizable history linearizable, so what is left of a history by them and is
-//! not linearizable proves the whole so:
+//! Three cuts preserve linearizability, so if what they leave is not linearizable, neither is the
+//! whole history:
 //!
-//! - **the end**: what was invoked after a moment is dropped; what returned after it may have
-//!   happened or not;
-//! - **the beginning**: an operation that found or left a value v is the *anchor*. Before its
-//!   moment lies all that returned before its invocation, and v hides it; behind it all that was
-//!   invoked after its return. What overlaps it may be on either side: reads there are dropped,
-//!   changes may have happened or not. So the window begins with v;
-//! - **values**: all operations of some values go together with everything that compare-and-sets
-//!   bind them to, provided that no failed compare-and-set stays that looks for "something else".
-//!   Reads may go by themselves. A single write may not: its reads would be left.
+//! - **The end.** Operations invoked after a chosen time are dropped, and those that returned after
+//!   it become optional.
+//! - **The start.** An operation that read or wrote a value v is the *anchor*, and the window
+//!   starts with v. Operations that returned before the anchor began are dropped, since v hides
+//!   them. Operations that overlap it may lie on either side, so such reads are dropped and such
+//!   changes become optional.
+//! - **Values.** All operations on a value can be dropped, together with the values that
+//!   compare-and-sets link to it, provided that no failed compare-and-set without an observed value
+//!   remains. A read can be dropped alone. A write cannot, because its reads would remain.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,29 +26,29 @@ use crate::history::History;
 use crate::history::values::ValueId;
 use crate::sorting::LightSort as _;
 
-/// Operations that no order explains.
+/// A time window of register operations that has no linearization.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Window {
-    /// The operation that says what the register held at the beginning; [`Place::INITIAL`] for null
-    /// before time.
+    /// The operation that fixes the register's value at the start, or [`RegisterOpRef::INITIAL`]
+    /// for the initial null.
     pub anchor: Place,
-    /// The operation at whose return the contradiction is complete.
+    /// The operation whose return ends the window and makes the violation certain.
     pub unplaceable: Place,
-    /// All operations of the window, the anchor aside; sorted.
+    /// The window's operations, sorted, without the anchor.
     pub operations: Vec<Place>,
 }
 
-/// Configurations that one attempt to make the window smaller may cost.
+/// Search budget of one shrinking attempt, in configurations.
 const CONFIGURATIONS_PER_ATTEMPT: u64 = 100_000;
 
-/// Operations that are looked at in the time of one configuration.
+/// Number of operations that can be scanned in the time of one configuration.
 const OPERATIONS_PER_CONFIGURATION: u64 = 8;
 
-/// Attempts to drop something.
+/// Limit on the attempts to drop reads, and on those to drop values.
 const ATTEMPTS_MAX: usize = 200;
 
-/// The smallest window found that ends with `unplaceable`, of the operations at `places`, which are
-/// not linearizable up to its return.
+/// Returns the smallest window found among the operations at `indices`, which are not linearizable
+/// up to the return of `unplaceable`.
 pub(super) fn shrunk(
     history: &History,
     places: &[u32],
@@ -60,8 +60,7 @@ pub(super) fn shrunk(
     shrink.without_values(shrink.without_reads(window))
 }
 
-/// A window of operations around `middle` that no order explains, if there is one that begins and
-/// ends within some `margin` operations of it.
+/// Looks for a non-linearizable window that starts and ends within `margin` operations of `middle`.
 pub(super) fn around(
     history: &History,
     places: &[u32],
@@ -88,11 +87,11 @@ pub(super) fn around(
         history,
         places,
         unplaceable: end,
-        // To find one is no shrinking: each attempt has its own limit.
+        // This is a search, not shrinking, so only the per-attempt limit applies.
         meter: meter.at_most(u64::MAX),
     };
-    // What overlaps the anchor may happen at any time later, so an anchor further back need not
-    // show what a nearer one does.
+    // Changes that overlap the anchor become optional, so an earlier anchor may miss a violation
+    // that a nearer one shows.
     let distances = std::iter::successors(Some(1_usize), |distance| distance.checked_mul(2));
     let anchors = distances.take_while(|distance| *distance <= margin.min(before.len()));
     let anchors = anchors.map(|distance| before[before.len() - distance].1);
@@ -106,14 +105,14 @@ pub(super) fn around(
     found.map(|window| shrink.without_values(shrink.without_reads(window)))
 }
 
-/// What the register held at the anchor's moment.
+/// Returns the register's value just after `anchor` took effect, if the operation determines it.
 pub(super) fn anchored_value(history: &History, anchor: Place) -> Option<ValueId> {
     let meaning = Meaning::at(history, anchor);
     meaning.written().or(meaning.found())
 }
 
-/// An operation as it counts in a window that begins with `anchor` and ends with `unplaceable`;
-/// `None` if it does not.
+/// Returns the operation as cut to the window from `anchor` to `unplaceable`, or `None` if the
+/// window drops it.
 pub(super) fn windowed(
     history: &History,
     place: Place,
@@ -138,7 +137,7 @@ pub(super) fn windowed(
     (is_change || item.returned_ns != Times::NEVER).then_some(item)
 }
 
-/// The values that an operation writes or looks at.
+/// Returns the values that an operation writes or observes.
 pub(super) fn values_of(meaning: Meaning) -> impl Iterator<Item = ValueId> {
     meaning.written().into_iter().chain(meaning.found())
 }
@@ -151,7 +150,8 @@ struct Shrink<'a> {
 }
 
 impl Shrink<'_> {
-    /// Where the operations cannot be ordered, if they surely cannot.
+    /// Returns the first operation that cannot be linearized, or `None` if `operations` are
+    /// linearizable or the budget runs out.
     fn contradiction(
         &self,
         anchor: Place,
@@ -173,7 +173,8 @@ impl Shrink<'_> {
         }
     }
 
-    /// The window with the latest anchor among those at 1, 2, 4, … operations before the end.
+    /// Returns the window with the latest anchor that works, trying those 1, 2, 4, … operations
+    /// before the end.
     fn anchored(&self) -> Window {
         let times = Times::of(self.history);
         let end_ns = times.returned_ns(self.unplaceable);
@@ -202,14 +203,14 @@ impl Shrink<'_> {
             .collect()
     }
 
-    /// The window with this end: a part of `operations` that was found to be contradictory.
+    /// Builds the window from `anchor` to `unplaceable`, keeping those of `operations` that lie in
+    /// it.
     fn window(&self, anchor: Place, unplaceable: Place, mut operations: Vec<Place>) -> Window {
         operations.retain(|&place| windowed(self.history, place, anchor, unplaceable).is_some());
         Window { anchor, unplaceable, operations }
     }
 
-    /// Drops as many reads and failed compare-and-sets as it can, half of them at first, then ever
-    /// fewer at once.
+    /// Drops as many reads and failed compare-and-sets as possible, in chunks of halving size.
     fn without_reads(&self, mut window: Window) -> Window {
         let is_read = |place: &Place| Meaning::at(self.history, *place).written().is_none();
         let mut attempts = 0;
@@ -228,7 +229,7 @@ impl Shrink<'_> {
         window
     }
 
-    /// Drops values with all that belongs to them.
+    /// Tries to drop each group of values with all its operations.
     fn without_values(&self, mut window: Window) -> Window {
         let other =
             |place: &Place| matches!(Meaning::at(self.history, *place), Meaning::SawOther(_));
@@ -245,8 +246,8 @@ impl Shrink<'_> {
         window
     }
 
-    /// The values of the window in groups that compare-and-sets bind together; not the group of the
-    /// first value.
+    /// Groups the window's values by the compare-and-sets that link them, omitting the initial
+    /// value's group.
     fn groups(&self, window: &Window) -> Vec<BTreeSet<ValueId>> {
         let mut groups: Vec<BTreeSet<ValueId>> = Vec::new();
         let meanings: BTreeMap<Place, Meaning> = self
@@ -280,7 +281,7 @@ impl Shrink<'_> {
         let operations: Vec<Place> =
             window.operations.iter().copied().filter(|place| !dropped.contains(place)).collect();
         match self.contradiction(window.anchor, window.unplaceable, &operations) {
-            // A part that ends earlier ends where its own contradiction is complete.
+            // The smaller window may be refuted earlier, and then ends there.
             Some(unplaceable) => self.window(window.anchor, unplaceable, operations),
             None => window,
         }

@@ -1,5 +1,5 @@
-//! The witness: the few operations of a certificate, as a person can check them by eye and as a
-//! history that is invalid by itself.
+//! Builds the witness of a violation: its few operations, both as text that a person can check and
+//! as a history that is invalid by itself.
 
 mod chain;
 mod claims;
@@ -25,99 +25,98 @@ use crate::history::History;
 use crate::history::operation::{Function, Operation, Outcome};
 use crate::sorting::LightSort as _;
 
-/// A small sub-history that still breaks the rule, in words.
+/// A small subhistory that still shows the violation, with its explanation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Witness {
-    /// The key, as it came; `None` for operations without one.
+    /// The unescaped key, or `None` for keyless operations.
     pub key: Option<String>,
-    /// What a person calls the object if it is no register of one key: the noun, and its name.
+    /// The noun and name by which reports call the object, unless it is a single-key register.
     subject: Option<(&'static str, Option<String>)>,
-    /// What the object did, after its name, if that is not that it is not linearizable: `lost an
-    /// element`.
+    /// Verb phrase that replaces "is not linearizable" after the object's name, such as
+    /// `lost an element`.
     breach: Option<&'static str>,
-    /// What a picture has to show; `None` for a register of one key, whose operations say it.
+    /// The operation for a diagram to highlight. `None` for a single-key register, where the
+    /// operations determine it.
     pub heart: Option<Heart>,
-    /// The operations by time of invocation: those of the certificate, and the compare-and-sets
-    /// that lead to what they saw.
+    /// The certificate's operations and the compare-and-sets that produced their values, in
+    /// invocation order.
     pub operations: Vec<WitnessOperation>,
-    /// What is wrong, in one sentence: lower case, no full stop, hostile text escaped.
+    /// One-sentence description of the violation: lower case, no full stop, untrusted text escaped.
     pub sentence: String,
-    /// What the sentence takes for granted, one fact per line.
+    /// Supporting facts that the sentence relies on, one per line.
     pub because: Vec<String>,
-    /// Digits behind the point in which all times are shown: 3, 6 or 9, as many as tell the
-    /// compared times apart.
+    /// Decimal places of all displayed times: 3, 6 or 9, enough to distinguish the compared times.
     digits: usize,
     clock_error_ns: u64,
-    /// The functions of a counter whose answers are its numbers, also where they equal the argument.
+    /// Counter functions whose results are counter values, even where they equal the argument.
     numbered: Vec<&'static str>,
-    /// Values as they are shown, each with the text that replaces it because the file is not JSON.
+    /// Pairs of a value's JSON text and its replacement in the notation of a non-JSON file.
     spellings: Vec<(String, String)>,
     /// The invocation lines of the `assign` operations that seek to the beginning of a log.
     seeks: Vec<u64>,
-    /// For an external model, each operation with all its fields, by the line of its invocation.
+    /// For an external model, the full description of each operation, keyed by invocation line.
     descriptions: BTreeMap<u64, String>,
 }
 
-/// One operation of a witness, with its names and values as they came.
+/// One operation of a witness, with unescaped names and values.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WitnessOperation {
-    /// The logical process.
+    /// Number of the logical process that ran the operation.
     pub process: u64,
-    /// What the file calls that process, and when the operation was invoked and returned, for a
-    /// person.
+    /// The process name and the invocation and return times, formatted for display.
     pub shown: Shown,
-    /// The node that was asked.
+    /// The node that received the request.
     pub node: Option<String>,
-    /// The key it acts on.
+    /// The key that the operation acts on, if any.
     pub key: Option<String>,
-    /// What it does: `read`, `write`, `enqueue`.
+    /// The function name, such as `read`, `write` or `enqueue`.
     pub f: String,
-    /// What it was invoked with, as JSON text, if that is not said by `f` and `value` as for a
-    /// register.
+    /// The invocation's argument as JSON text. `None` for registers, where `f` and `value` imply
+    /// it.
     pub asked: Option<String>,
-    /// What was written or seen, or what was expected and put in its place, as JSON text; of
-    /// another model than a register what it saw.
+    /// As JSON text: for a register, the value written or read, or the compare-and-set pair; for
+    /// other models, the result.
     pub value: String,
-    /// What a failed `cas` reports that it saw, as JSON text.
+    /// The actual value that a failed `cas` reported, as JSON text.
     pub seen: Option<String>,
-    /// Why it failed, if that is known.
+    /// The error kind of a failed operation, if known.
     pub error_kind: Option<String>,
-    /// The value that the register held when a window begins, as JSON text, if this operation says
-    /// so without being its write. Where the witness stands alone, it stands for that write.
+    /// If this operation anchors a window but is not a write, the register's starting value as JSON
+    /// text. The standalone history writes that value instead.
     pub stands_for_write: Option<String>,
-    /// Whether it is there only because it leads from one value to the next.
+    /// Whether the operation is included only to link one value to the next.
     pub link: bool,
-    /// How many operations it stands for; 0 if it is one itself.
+    /// Number of operations merged into this one, or 0 for a real operation.
     pub folded: usize,
-    /// When it was invoked, in nanoseconds.
+    /// Invocation time on the history's clock.
     pub invoked_ns: u64,
-    /// When it returned; `None` if the outcome is unknown.
+    /// Return time, or `None` if the outcome is unknown.
     pub returned_ns: Option<u64>,
-    /// How it ended.
+    /// Whether the operation succeeded, failed or is indeterminate.
     pub outcome: Outcome,
-    /// The line of its invocation.
+    /// Line of the invocation in the history file.
     pub invoke_line: u64,
-    /// The line of its completion.
+    /// Line of the completion in the history file, if there is one.
     pub complete_line: Option<u64>,
 }
 
-/// What a person reads of an operation instead of its numbers.
+/// An operation's process and times, formatted for display.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Shown {
-    /// The process: its number or its name.
+    /// The process's number or name.
     pub process: String,
-    /// When it was invoked.
+    /// The formatted invocation time.
     pub invoked: String,
-    /// When it returned, or `unknown`.
+    /// The formatted return time, or `unknown`.
     pub returned: String,
 }
 
-/// Says who and when in the words of the file, once it is known what is shown.
+/// Fills in each operation's display labels, using the file's process names and clock.
 fn show(history: &History, operations: &mut [WitnessOperation], digits: usize) {
     for operation in operations {
         let returned = operation.returned_ns.map(|time_ns| history.moment(time_ns, digits));
         operation.shown = Shown {
-            // What stands for many belongs to none of their processes.
+            // A merged operation belongs to no single process.
             process: if operation.folded == 0 {
                 history.process_name(operation.process).into_owned()
             } else {
@@ -129,18 +128,18 @@ fn show(history: &History, operations: &mut [WitnessOperation], digits: usize) {
     }
 }
 
-/// Longest value, key or name in a sentence or a table, in characters.
+/// Maximum characters of a value, key or name in a sentence or table.
 const SHOWN_CHARS_MAX: usize = 40;
 
 impl Witness {
-    /// The witness of an invalid key; `None` for any other.
+    /// Builds the witness of an invalid register key, or returns `None` for any other verdict.
     pub fn of(history: &History, result: &KeyResult) -> Option<Witness> {
         let certificate = result.certificate.clone()?;
         let digits = sentence::digits(history, &certificate);
         let words = sentence::Words { history, digits };
         let named = certificate.operations();
         let all = match certificate {
-            // A window has all it needs.
+            // A window is already self-contained.
             Certificate::Window(_) => named.clone(),
             _ => chain::with_links(history, result.key, &named),
         };
@@ -181,7 +180,7 @@ impl Witness {
         })
     }
 
-    /// Whether an addition returned a number that looks like an echo of its argument.
+    /// Returns whether an add returned a counter value that happens to equal its argument.
     fn looks_like_echo(&self, operation: &WitnessOperation) -> bool {
         self.numbered.contains(&operation.f.as_str())
             && operation.outcome == Outcome::Ok
@@ -189,14 +188,14 @@ impl Witness {
             && operation.asked.as_ref() == Some(&operation.value)
     }
 
-    /// Whether it is known that no fewer operations show it. One operation contradicts all others
-    /// by itself only with a value that nobody wrote; of any two, each has an order alone. Which of
-    /// more operations are needed least would take trying every part of the history.
+    /// Returns whether the witness is known to be minimal, which holds for at most two operations
+    /// under a built-in model. Proving a larger witness minimal would mean trying every subhistory.
     pub fn is_smallest(&self) -> bool {
         self.operations.len() <= 2 && self.descriptions.is_empty()
     }
 
-    /// What a person calls the object, and its name as it came: `key` and `k3`, `queue` and none.
+    /// Returns the noun for the object and its unescaped name, such as `key` and `k3`, or `queue`
+    /// and `None`.
     pub fn subject(&self) -> (&'static str, Option<&str>) {
         match (&self.subject, &self.key) {
             (Some((noun, name)), _) => (noun, name.as_deref()),
@@ -205,13 +204,14 @@ impl Witness {
         }
     }
 
-    /// What the object did, after its name: `is not linearizable`, `lost an element`.
+    /// Returns the phrase that follows the object's name, such as `is not linearizable` or
+    /// `lost an element`.
     pub fn verb(&self) -> &'static str {
         self.breach.unwrap_or("is not linearizable")
     }
 
-    /// The object as a report names it: "key `k3`", or "the register" for operations without a key;
-    /// "queue `q`", "the lock".
+    /// Returns the object's name for a report, such as "key `k3`", "queue `q`" or, without a key,
+    /// "the register".
     pub fn key_name(&self) -> String {
         match self.subject() {
             (noun, Some(name)) => format!("{noun} `{}`", visible(name, SHOWN_CHARS_MAX)),
@@ -246,7 +246,7 @@ impl WitnessOperation {
     }
 }
 
-/// What a write wrote, a read saw, or the pair of a compare-and-set.
+/// Returns, as JSON text, a write's value, a read's result or a compare-and-set's pair.
 fn value_json(history: &History, operation: &Operation) -> String {
     let value = match operation.f {
         Function::Read => operation.observed(),

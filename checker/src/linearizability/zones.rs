@@ -1,45 +1,39 @@
-//! Registers whose written values are all different: exact, one sort.
+//! Checks registers whose written values are unique. The check is exact and needs one sort.
 //!
-//! Source: Gibbons and Korach, "Testing Shared Memories", SIAM J. Comput. 1997 (the case where it
-//! is known which write a read saw).
+//! Source: Gibbons and Korach, "Testing Shared Memories", SIAM J. Comput. 1997 (the case where each
+//! read's write is known).
 //!
-//! **The idea.** Where every value is written once, a read names its write. All operations of one
-//! value, its *cluster*, must stand in one block of the order: write first, then its reads, and
-//! nothing of another value between. So the question is only whether the blocks can be put in an
-//! order. For a cluster let
+//! **Clusters.** If every value is written once, a read identifies its write. The operations on one
+//! value, its *cluster*, must be contiguous in a linearization: the write, then its reads. The only
+//! question is whether the clusters can be ordered. For a cluster, let `f` be the earliest return
+//! and `s` the latest invocation of its operations. A write that never returned returns at
+//! infinity.
 //!
-//! - `f` be the smallest return and `s` the largest invocation of its operations (a write that
-//!   never returned returns at infinity).
+//! Cluster u must precede v if some operation of u returned before some operation of v began:
+//! `f(u) < s(v)`. Two clusters that must each precede the other conflict, and **it suffices to look
+//! for such pairs**. On any precedence cycle, every member precedes the member m with the largest
+//! `s` (`f(x) < s(successor of x) <= s(m)`), so m already conflicts with its successor. Comparisons
+//! are strict, because equal times are concurrent.
 //!
-//! Cluster u must come before v as soon as some operation of u returned before some operation of v
-//! began: `f(u) < s(v)`. Two clusters that must each come before the other are a contradiction, and
-//! **only such pairs need to be looked for**: on any cycle of "must come before" the member m with
-//! the largest `s` is preceded by everybody on it (`f(x) < s(successor of x) <= s(m)`), so m and
-//! its own successor already contradict each other. Comparisons are strict, because equal times are
-//! concurrent.
+//! **The sweep.** Clusters are visited in order of `f`, keeping only the one with the largest `s`
+//! so far, which conflicts with any cluster that an earlier one does. A pair exists if and only if
+//! `f(v) < s(kept)` and `f(kept) < s(v)` for some v.
 //!
-//! **The sweep.** The clusters in order of `f`; of those seen so far it is enough to keep the one
-//! with the largest `s`, as it contradicts whatever any of them contradicts: a pair exists if and
-//! only if `f(v) < s(kept)` and `f(kept) < s(v)` for some v.
+//! **Simple cases.** An unread indeterminate write may never have taken effect, and is dropped.
+//! Failed and indeterminate reads are ignored. The initial null is a write before all operations.
 //!
-//! **What costs nothing.** A write of unknown outcome that nobody read may never have happened: it
-//! is dropped. A read of unknown or failed outcome says nothing. The initial null is a write before
-//! time.
+//! **Compare-and-set.** A successful one from a to b observes a and writes b, so b must directly
+//! follow a. Clusters linked this way form a *chain*, which is contiguous and has a fixed internal
+//! order. A chain that violates real time is a conflict (`chains`). Otherwise it acts as one
+//! cluster, with the `f` and `s` of all its operations. An indeterminate compare-and-set counts as
+//! applied exactly if its value was observed. A failed one that reports the actual value is a read;
+//! other failed ones are handled in [`failed_cas`](super::failed_cas).
 //!
-//! **Compare-and-set.** A successful one from a to b is b's writer and finds a, so b must follow a
-//! directly: the clusters linked this way are one *chain*, whose operations have an order of their
-//! own, and stand in one block of the order. A chain that breaks its own order is a contradiction
-//! (`chains`); else a chain is a cluster like any other, with the `f` and `s` of all its
-//! operations. One of unknown outcome happened exactly if somebody saw its value. A failed one that
-//! reports the value it saw is a read; one that only says "something else" is judged in
-//! [`failed`](super::failed).
-//!
-//! **Repeated values.** Removing all operations of a value from a linearizable history of a
-//! register leaves a linearizable history. So where a value has two writers its reads are set
-//! aside; what the rest contradicts stays contradicted, and what it does not is left to the
-//! frontier. A single write needs no reads to be ordered and stays. Without reads set aside the
-//! answer is exact. Compare-and-set binds values to each other, so where there are any, nothing is
-//! set aside and the key goes to the frontier at once.
+//! **Repeated values.** Removing all operations on one value keeps a register history linearizable.
+//! So if a value has two writers, its reads are set aside. A conflict among the rest is real;
+//! otherwise the frontier search decides. The writes stay, since a write can be ordered without
+//! reads. If no read is set aside, the result is exact. Compare-and-sets link values, so with any
+//! of them nothing is set aside and the key goes straight to the frontier search.
 
 mod by_value;
 mod chains;
@@ -53,20 +47,19 @@ use super::meaning::{Facts, Meaning};
 use super::nearly_sorted;
 use super::time::{Place, Times};
 
-/// All operations of one written value.
+/// The write and the reads of one value, summarised by their earliest return and latest invocation.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Cluster {
-    /// Its write.
     pub(super) write: Place,
-    /// The operation with the smallest return, and that return.
+    /// The operation that returned first, at `first_ns`.
     pub(super) first: Place,
     pub(super) first_ns: i64,
-    /// The operation with the largest invocation, and that invocation.
+    /// The operation that was invoked last, at `last_ns`.
     pub(super) last: Place,
     pub(super) last_ns: i64,
-    /// Whether somebody read it.
+    /// Whether any read observed the value.
     read: bool,
-    /// Whether its value has another writer: then its reads are set aside.
+    /// Whether the value has another writer, in which case its reads are set aside.
     repeated: bool,
 }
 
@@ -94,44 +87,43 @@ impl Cluster {
         }
     }
 
-    /// Whether it certainly happened.
+    /// Returns whether the write certainly took effect, because it or one of its reads returned.
     fn happened(&self) -> bool {
         self.first_ns != Times::NEVER
     }
 }
 
-/// The clusters of one key.
+/// The value clusters of one key, sorted for the zones sweep.
 pub(super) struct Zones {
-    /// Those that happened, in order of their first return; a chain counts as one, named by its
+    /// The clusters that took effect, by earliest return. A chain is one cluster, identified by its
     /// first write.
     pub(super) clusters: Vec<Cluster>,
     pub(super) chains: Chains,
-    /// For each compare-and-set of unknown outcome that happened: an operation that proves it.
-    /// Never iterated.
+    /// Maps each indeterminate compare-and-set that took effect to an operation proving it. Never
+    /// iterated.
     shown: FxHashMap<Place, Place>,
-    /// The failed compare-and-sets that only say what they did not see, and that were not certainly
-    /// wrong.
+    /// Failed compare-and-sets that report no value and are not already refuted.
     pub(super) failed: Vec<Place>,
-    /// Writes of unknown outcome that nobody read, and that need not have happened.
+    /// Unread indeterminate writes, which need not have taken effect.
     pub(super) unread: Vec<Place>,
-    /// Whether reads were set aside: a contradiction that is not found may still exist.
+    /// Whether reads were set aside, so that finding no conflict proves nothing.
     pub(super) undecided: bool,
-    /// The smallest contradiction that needs no order of values.
+    /// The smallest conflict found while building the clusters, before ordering them.
     best: Best,
 }
 
-/// Longest name of a function in a reason, in characters.
+/// Maximum characters of a function name quoted in an unknown verdict's reason.
 const NAME_CHARS_MAX: usize = 60;
 
-/// Contradictory pairs whose smallest form is computed. A key that is broken all over has one per
-/// operation; the smallest of the first four thousand is small enough, and the answer stays linear.
+/// Maximum number of conflicting pairs to minimise. A badly broken key has one per operation; the
+/// best of these is small enough, and the check stays linear.
 const PAIRS_MAX: usize = 4_096;
 
 impl Zones {
-    /// The clusters of the operations at `places`, all of one key.
+    /// Builds the clusters of the operations at `indices`, which must all have the same key.
     ///
     /// # Errors
-    /// With the reason, if an operation is none that a register knows.
+    /// Returns the reason if an operation is not a register operation.
     pub(super) fn of(facts: &Facts<'_>, places: &[u32], threads: usize) -> Result<Zones, String> {
         let times = *facts.times();
         let mut by_value = ByValue::of(facts, places)?;
@@ -156,14 +148,14 @@ impl Zones {
         failed.sort_unstable();
         let shown = by_value.shown();
         let (mut clusters, unread) = by_value.into_clusters();
-        // The place decides between equal times, so that equal histories give equal bytes.
+        // Break ties by operation index, so that the output is deterministic.
         nearly_sorted::sort_by_key(&mut clusters, |cluster| {
             (cluster.first_ns, cluster.last_ns, cluster.write)
         });
         Ok(Zones { clusters, chains, shown, failed, unread, undecided, best })
     }
 
-    /// Everything is set aside.
+    /// Returns empty zones that leave the whole key to the frontier search.
     fn nothing() -> Zones {
         Zones {
             clusters: Vec::new(),
@@ -176,13 +168,13 @@ impl Zones {
         }
     }
 
-    /// The contradiction with the fewest operations among the pairs, and of those the one that was
-    /// certain first. `places` are those the zones are of.
+    /// Returns the certificate with the fewest operations, and the earliest among those, or `None`
+    /// without a conflict. `indices` must be those that built the zones.
     pub(super) fn contradiction(&self, facts: &Facts<'_>, places: &[u32]) -> Option<Certificate> {
         let times = *facts.times();
         let mut best = self.best.clone();
         let mut clusters = self.clusters.iter();
-        // The initial value is always a cluster, unless everything was set aside.
+        // The initial value always forms a cluster, unless everything was set aside.
         let mut kept = clusters.next()?;
         let mut pairs = 0;
         for cluster in clusters {
@@ -208,21 +200,20 @@ impl Zones {
     }
 }
 
-/// The same contradiction at its first appearance: a cluster's last read shows that its value was
-/// there too long, but so does every read that began after the other value had been seen.
+/// Moves an overlap certificate to its first occurrence. A cluster's last read shows that its value
+/// was held too long, but so does any read of it that began after the other value was observed.
 fn earliest(facts: &Facts<'_>, places: &[u32], certificate: Certificate) -> Certificate {
     let times = facts.times();
     let Certificate::Overlap { one, other } = certificate else {
         return certificate;
     };
     let began_last = |side: Side, opposite: Side| {
-        // A read that is also what returned first stays: another one would make a witness of one
-        // operation more.
+        // Keep a read that is also `returned_first`, because replacing it would add an operation.
         if side.began_last == side.write || side.began_last == side.returned_first {
             return side.began_last;
         }
         let seen = facts.meaning_at(side.began_last);
-        // Only a read can be replaced by another read; a compare-and-set is what it is.
+        // Only a read can be replaced by another read, not a compare-and-set.
         if !matches!(seen, Meaning::Saw(_)) {
             return side.began_last;
         }

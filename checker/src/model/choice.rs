@@ -8,71 +8,70 @@ use crate::history::History;
 use crate::history::mark::MODEL;
 use crate::history::operation::Function;
 
-/// The models that come with the checker. Those from
-/// [`UnorderedQueue`](ModelChoice::UnorderedQueue) on need no order of operations:
-/// [`invariants`](crate::invariants) judges them.
+/// A built-in model. The variants from [`UnorderedQueue`](ModelChoice::UnorderedQueue) on, except
+/// `PlainCounter`, need no linearizability search; [`invariants`](crate::invariants) checks them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 #[non_exhaustive]
 pub enum ModelChoice {
-    /// [`Register`].
+    /// A read/write register ([`RegisterModel`]).
     #[default]
     Register,
-    /// [`CasRegister`].
+    /// A register with compare-and-set ([`CasRegisterModel`]).
     CasRegister,
-    /// [`Kv`].
+    /// A key-value store with multi-key transactions ([`KvModel`]).
     Kv,
-    /// [`Counter`].
+    /// A linearizable counter ([`CounterModel`]).
     Counter,
-    /// [`Set`].
+    /// A linearizable set ([`SetModel`]).
     Set,
-    /// [`Queue`].
+    /// A linearizable FIFO queue ([`QueueModel`]).
     Queue,
-    /// [`Mutex`].
+    /// A lock that any client may release ([`MutexModel`]).
     Mutex,
-    /// A queue whose elements come out in any order, each once.
+    /// A queue that delivers each element once, in any order.
     UnorderedQueue,
-    /// A queue that loses nothing and may give an element out again.
+    /// A queue with at-least-once delivery: no losses, but duplicates are allowed.
     TotalQueue,
-    /// No id is given twice.
+    /// An id generator that never issues the same id twice.
     UniqueIds,
-    /// A set that must be complete at the last read.
+    /// A set that must be complete at the final read; other reads may be stale.
     TolerantSet,
-    /// Writes of single keys that all reads see in one order.
+    /// Single-key writes that all reads must observe in the same order.
     LongFork,
-    /// Accounts whose total stays the same, none of them below 0.
+    /// Accounts with a constant total and no negative balances.
     Bank,
-    /// [`Bank`](ModelChoice::Bank) with balances below 0.
+    /// Like [`Bank`](ModelChoice::Bank), but negative balances are allowed.
     OverdraftBank,
-    /// Messages with offsets, which clients read in order.
+    /// A Kafka-style log, whose messages consumers read in offset order.
     Log,
-    /// A queue whose elements come out once each, in the order in which they went in.
+    /// A queue that delivers each element once, in FIFO order.
     OrderedQueue,
-    /// A lock that one client holds at a time, and that may run out.
+    /// A lock that one client holds at a time, and whose lease may expire.
     Lock,
-    /// A lock that only its owner releases.
+    /// A lock that only its owner may release.
     OwnerLock,
-    /// [`OwnerLock`](ModelChoice::OwnerLock) that its owner may acquire again.
+    /// An [`OwnerLock`](ModelChoice::OwnerLock) that its owner may acquire again.
     ReentrantLock,
-    /// [`OwnerLock`](ModelChoice::OwnerLock) that gives each owner a larger number.
+    /// An [`OwnerLock`](ModelChoice::OwnerLock) that gives each new owner a larger fencing token.
     FencedLock,
-    /// [`FencedLock`](ModelChoice::FencedLock) that its owner may acquire again.
+    /// A [`FencedLock`](ModelChoice::FencedLock) that its owner may acquire again.
     ReentrantFencedLock,
-    /// So many permits that clients acquire and release; `None` if nobody says how many.
+    /// A semaphore with this many permits; `None` if the capacity is unspecified.
     Semaphore(Option<NonZeroU8>),
-    /// [`Counter`], of which what additions return is not judged.
+    /// A [`CounterModel`] that ignores the values that additions return.
     PlainCounter,
-    /// A counter that must be right at each final read.
+    /// A counter that must be correct at each final read; other reads may be stale.
     TolerantCounter,
-    /// A set that may show elements late, and that loses none.
+    /// A set in which elements may appear late, but must not be lost once read.
     SetFull,
     /// Accounts that transfers of signed amounts must not overdraw.
     Ledger,
-    /// Records of which each exists once, whoever makes them first.
+    /// A table in which upserts of the same record must not create duplicates.
     Upsert,
 }
 
 impl ModelChoice {
-    /// All of them.
+    /// Every built-in model, with the semaphore's capacity unspecified.
     pub const ALL: [ModelChoice; 27] = [
         ModelChoice::Register,
         ModelChoice::CasRegister,
@@ -103,7 +102,7 @@ impl ModelChoice {
         ModelChoice::Upsert,
     ];
 
-    /// The name on the command line.
+    /// Returns the name that `--model` accepts.
     pub fn name(self) -> &'static str {
         match self {
             ModelChoice::Register => Register.name(),
@@ -136,8 +135,8 @@ impl ModelChoice {
         }
     }
 
-    /// What Jepsen, Maelstrom, Knossos, Elle and elle-cli call it. A semaphore also has a name for
-    /// each number of permits.
+    /// Returns the model's names in Jepsen, Maelstrom, Knossos, Elle and elle-cli. For a semaphore
+    /// this includes a name for each capacity.
     pub fn aliases(self) -> &'static [&'static str] {
         match self {
             ModelChoice::CasRegister => &["linearizable-register"],
@@ -162,7 +161,7 @@ impl ModelChoice {
         }
     }
 
-    /// What a person calls one such object: `register`, `lock`.
+    /// Returns the noun that messages use for one object, such as `register` or `lock`.
     pub fn noun(self) -> &'static str {
         match self {
             ModelChoice::Register | ModelChoice::CasRegister => "register",
@@ -190,7 +189,7 @@ impl ModelChoice {
         }
     }
 
-    /// What its objects do, as a person types it.
+    /// Returns the help text that lists the model's operations and its guarantee.
     pub fn functions(self) -> &'static str {
         match self {
             ModelChoice::Register => "read, write",
@@ -243,24 +242,24 @@ impl ModelChoice {
         }
     }
 
-    /// The model with this name.
+    /// Looks up a model by name or alias.
     pub fn named(name: &str) -> Option<ModelChoice> {
         let is_named =
             |choice: &ModelChoice| choice.name() == name || choice.aliases().contains(&name);
         semaphores::named(name).or_else(|| ModelChoice::ALL.into_iter().find(is_named))
     }
 
-    /// Whether its objects are registers, each key one.
+    /// Returns whether the model treats each key as an independent register.
     pub fn is_register(self) -> bool {
         matches!(self, ModelChoice::Register | ModelChoice::CasRegister)
     }
 
-    /// The model that the history's header names as what its clients did.
+    /// Returns the model that the history's header declares, directly or through its workload name.
     pub fn declared(history: &History) -> Option<ModelChoice> {
         let header = history.header.as_ref()?;
         let said = header.extra.get(MODEL).and_then(serde_json::Value::as_str);
         let named = ModelChoice::named(said.unwrap_or(&header.workload))?;
-        // Our register workload may replace values by compare-and-set too.
+        // Squall's register workload may also use compare-and-set.
         let has_cas = || history.operations.iter().any(|operation| operation.f == Function::Cas);
         Some(match named {
             ModelChoice::Register if has_cas() => ModelChoice::CasRegister,

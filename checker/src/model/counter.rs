@@ -1,24 +1,24 @@
-//! A number that operations add to.
+//! Defines the sequential specification of a counter.
 
 use super::{Call, Foreign, Model, Value};
 
-/// `add` an integer, negative too, and `read` the sum; 0 at the start. `inc` and `dec` (or
-/// `increment`, `decrement`) add and take away their value, or 1 if they have none.
+/// A counter that starts at 0. `add` adds a signed integer, and `read` returns the sum. `inc` and
+/// `dec` (or `increment` and `decrement`) add or subtract their argument, which defaults to 1.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Counter;
 
-/// An operation on a [`Counter`].
+/// An operation on a [`CounterModel`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum CounterOp {
-    /// It is larger by this from now on.
+    /// Adds this amount.
     Add(i64),
-    /// It is this.
+    /// A read that returned this value.
     Read(i128),
 }
 
 impl Model for Counter {
     type Op = CounterOp;
-    /// Wide enough for the sum of every file's additions.
+    /// Wide enough that the sum of a history's additions cannot overflow.
     type State = i128;
 
     fn name(&self) -> &'static str {

@@ -1,5 +1,5 @@
-//! A model that lives outside the checker, such as a user's program, and the JSON form in which it
-//! receives operations.
+//! Defines the interface to user-supplied models, such as an external program, and the JSON form in
+//! which they receive operations.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -8,27 +8,27 @@ use std::fmt::Write as _;
 use crate::history::History;
 use crate::history::operation::{Operation, Outcome, UNSAID};
 
-/// A sequential specification whose states and operations are JSON texts. It may be
-/// nondeterministic, and it is asked in batches, because each call may be expensive.
+/// A sequential specification whose states and operations are JSON text. It may be
+/// nondeterministic, and is queried in batches because each call may be expensive.
 ///
-/// `docs/models.md` describes the operations. States and partition keys are compared as texts.
-/// A method returns `None` if the model cannot answer any more; whatever is undecided by then is
+/// `docs/models.md` describes the operations. States and partition keys are compared as text. A
+/// method returns `None` if the model can no longer respond; anything still undecided is then
 /// unknown.
 pub trait ExternalModel {
-    /// The state of every partition before any operation.
+    /// Returns the state of every partition before any operation.
     fn initial_state(&mut self) -> Option<String>;
 
-    /// For each operation, the keys of the partitions that it touches. Partitions that share an
-    /// operation are checked as one. An operation without any key touches all of them.
+    /// Returns, for each operation, the keys of the partitions that it touches. Partitions that
+    /// share an operation are checked together. An operation without keys touches all partitions.
     fn partition_keys(&mut self, operations: &[String]) -> Option<Vec<Vec<String>>>;
 
-    /// For each operation, the states that are possible after it has taken effect in `state`. None
-    /// means that it is illegal there.
+    /// Returns, for each operation, the possible states after applying it to `state`. An empty list
+    /// means that the operation is illegal in that state.
     fn next_states(&mut self, state: &str, operations: &[String]) -> Option<Vec<Vec<String>>>;
 }
 
-/// What Squall has understood of an operation, as names and JSON texts. The names begin with an
-/// underscore, so that they do not collide with the fields of the file.
+/// Returns Squall's interpretation of an operation as pairs of name and JSON text. The names start
+/// with an underscore, so that they do not collide with the file's own fields.
 pub(crate) fn members(history: &History, operation: &Operation) -> [(&'static str, String); 9] {
     let text = |text: Option<&str>| serde_json::Value::from(text).to_string();
     let or_null = |json: Option<String>| json.unwrap_or_else(|| "null".to_owned());
@@ -41,7 +41,8 @@ pub(crate) fn members(history: &History, operation: &Operation) -> [(&'static st
     let is_known = operation.outcome != Outcome::Unknown;
     let output = operation.observed().filter(|_| is_known);
     let process = match history.process_names.get(&operation.process) {
-        // A numbered client that goes on after an unknown outcome has its number as a name.
+        // A numbered client that continues after an indeterminate operation has its number as its
+        // name.
         Some(name) => name.parse::<u64>().map_or_else(|_| text(Some(name)), |it| it.to_string()),
         None => operation.process.to_string(),
     };
@@ -58,11 +59,11 @@ pub(crate) fn members(history: &History, operation: &Operation) -> [(&'static st
     ]
 }
 
-/// Names with JSON texts.
+/// The fields of a JSON object, as pairs of name and JSON text.
 pub(crate) type Fields<'a> = Vec<(&'a str, Cow<'a, str>)>;
 
-/// The fields of an operation's lines with their last values, and the invocation's values that the
-/// completion has replaced.
+/// Returns the extra fields of an operation with their final values and, separately, the
+/// invocation's values that the completion overwrote.
 pub(crate) fn file_fields<'a>(
     history: &'a History,
     operation: &Operation,
@@ -79,12 +80,13 @@ pub(crate) fn file_fields<'a>(
     (fields, replaced)
 }
 
-/// An operation as an [`ExternalModel`] receives it: one JSON object on one line.
+/// Serialises an operation for an [`ExternalModel`], as one JSON object on one line.
 pub(crate) fn operation_json(history: &History, operation: &Operation) -> String {
     let (mut fields, replaced) = file_fields(history, operation);
     let mut own: Fields<'_> =
         members(history, operation).into_iter().map(|(name, json)| (name, json.into())).collect();
-    // The readers of formats with fixed names keep only the fields that have no member.
+    // Importers of formats with fixed field names drop the fields that have a standard equivalent,
+    // so add them back.
     let f = history.function(operation);
     if !fields.iter().any(|(_, json)| json.trim_matches('"').trim_start_matches(':') == f) {
         let mut native = native_fields(history, operation, &own);
@@ -95,11 +97,11 @@ pub(crate) fn operation_json(history: &History, operation: &Operation) -> String
     let mut fields = with_objects(fields);
     fields.retain(|field| own.iter().all(|member| member.0 != field.0));
     fields.extend(own);
-    // A value may span lines in the file. Within JSON a line break is always mere white space.
+    // A value may span lines in the file. In JSON, a raw line break is always just white space.
     object(&fields).replace(['\n', '\r'], " ")
 }
 
-/// The fields that an operation has in Jepsen's histories and in Squall's own.
+/// Returns the fields that the operation would have in a Jepsen or Squall history.
 fn native_fields<'a>(history: &History, operation: &Operation, members: &Fields<'a>) -> Fields<'a> {
     let value = if operation.outcome == Outcome::Ok { "_output" } else { "_input" };
     let member = |(name, member)| Some((name, members.iter().find(|it| it.0 == member)?.1.clone()));
@@ -108,7 +110,7 @@ fn native_fields<'a>(history: &History, operation: &Operation, members: &Fields<
         Outcome::Fail => r#""fail""#,
         Outcome::Unknown => r#""info""#,
     };
-    // The name of a key that is no plain string is its JSON text.
+    // A key that is not a plain string is stored as its JSON text.
     let key = history.key(operation).map(|name| {
         let key = serde_json::from_str(name).unwrap_or_else(|_| serde_json::Value::from(name));
         ("key", key.to_string().into())
@@ -117,8 +119,8 @@ fn native_fields<'a>(history: &History, operation: &Operation, members: &Fields<
     named.into_iter().filter_map(member).chain(key).chain([("type", kind.into())]).collect()
 }
 
-/// Readers name the fields of a nested object `input.key`. This adds the object `input` again. The
-/// names with dots stay, since the file may have had them.
+/// Rebuilds the nested objects that importers flatten into names like `input.key`. The dotted names
+/// are kept too, since the file may really have had them.
 fn with_objects(mut fields: Fields<'_>) -> Fields<'_> {
     let mut objects: BTreeMap<&str, Fields<'_>> = BTreeMap::new();
     for (name, json) in &fields {
@@ -131,10 +133,10 @@ fn with_objects(mut fields: Fields<'_>) -> Fields<'_> {
     fields
 }
 
-/// Most levels of objects that are put together again.
+/// Maximum depth to which nested objects are rebuilt.
 const NESTING_MAX: usize = 16;
 
-/// The object that fields with dotted names came from.
+/// Serialises fields with dotted names as a nested JSON object.
 fn nested(fields: Fields<'_>, depth: usize) -> String {
     let (mut plain, mut objects) = (Fields::new(), BTreeMap::<&str, Fields<'_>>::new());
     for (name, json) in fields {

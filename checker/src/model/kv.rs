@@ -1,4 +1,4 @@
-//! Registers by name, and transactions over several of them.
+//! Defines the sequential specification of a key-value store with multi-key transactions.
 
 mod in_place;
 
@@ -9,29 +9,29 @@ pub(crate) use self::in_place::KvInPlace;
 use super::register::RegisterOp;
 use super::{Call, Foreign, Model, Touches, Value};
 
-/// `read`, `write`, `cas` and `append` (of text) on the operation's key, and `txn`: a list of
-/// `["r", key, value]` and `["w", key, value]` in one step.
+/// A key-value store. `read`, `write`, `cas` and `append` (of text) act on the operation's key;
+/// `txn` atomically applies a list of `["r", key, value]` and `["w", key, value]`.
 ///
-/// Only keys that some transaction spans are judged together.
+/// Keys are checked together only if a transaction spans them.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Kv;
 
-/// The parts of an operation on a [`Kv`], in order.
+/// An operation on a [`KvModel`]: its micro-operations, in order.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct KvOp(pub Vec<Micro>);
 
-/// What happens to one key.
+/// A read or update of one key within a [`KvOp`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Micro {
-    /// The key.
+    /// Name of the key; empty for an operation without a key.
     pub key: String,
-    /// What is seen there or done to it.
+    /// The operation on that key's register.
     pub op: RegisterOp,
 }
 
 impl Model for Kv {
     type Op = KvOp;
-    /// The keys that are not null.
+    /// The keys whose value is not null.
     type State = BTreeMap<String, Value>;
 
     fn name(&self) -> &'static str {
@@ -40,8 +40,8 @@ impl Model for Kv {
 
     fn read(&self, call: &Call<'_>) -> Result<Option<KvOp>, Foreign> {
         if call.f == "append" {
-            // As Porcupine's key-value model has it: a key that was never written holds the empty
-            // text.
+            // As in Porcupine's key-value model, a key that was never written holds the empty
+            // string.
             let text = call.argument.text().ok_or(Foreign)?;
             return Ok(Some(KvOp(vec![on(call, RegisterOp::Append(text.into()))])));
         }
@@ -53,7 +53,7 @@ impl Model for Kv {
         for (place, part) in parts(&call.argument)?.into_iter().enumerate() {
             let value = match (&seen, part.reads) {
                 (_, false) => part.value,
-                // Nobody knows what it saw.
+                // The result of the read is unknown.
                 (None, true) => continue,
                 (Some(seen), true) => {
                     let seen = seen.get(place).filter(|seen| seen.reads && seen.key == part.key);
@@ -116,13 +116,13 @@ impl Model for Kv {
 
     fn state_bytes(&self, state: &BTreeMap<String, Value>) -> usize {
         let text = |value: &Value| match value {
-            // Behind the two counts of its `Arc`.
+            // The text follows the two reference counts of its `Arc`.
             Value::Json(json) => allocated(2 * size_of::<usize>() + json.len()),
             Value::Null | Value::Integer(_) => 0,
         };
         let entries: usize =
             state.iter().map(|(name, value)| allocated(name.capacity()) + text(value)).sum();
-        // One node suffices for few keys; more of them are at least half full.
+        // A small map fits in one B-tree node; in a larger one, nodes are at least half full.
         let nodes = if state.len() <= NODE_KEYS {
             state.len().min(1)
         } else {
@@ -137,11 +137,11 @@ impl Model for Kv {
     }
 }
 
-/// Keys for which a node of a map has room, however many there are.
+/// Capacity of one `BTreeMap` node, in keys.
 const NODE_KEYS: usize = 11;
 
-/// What an allocation of so many bytes takes: the usual allocator adds its own 8, and gives
-/// multiples of 16, 32 at least.
+/// Estimates the heap usage of an allocation. A typical allocator adds an 8-byte header and rounds
+/// up to a multiple of 16, with a minimum of 32.
 fn allocated(bytes: usize) -> usize {
     if bytes == 0 { 0 } else { (bytes + 8).next_multiple_of(16).max(32) }
 }
@@ -160,7 +160,7 @@ struct Part {
 fn parts(list: &Value) -> Result<Vec<Part>, Foreign> {
     let part = |item: &Value| {
         let [f, key, value] = <[Value; 3]>::try_from(item.items()?).ok()?;
-        // A keyword of EDN keeps its colon.
+        // EDN keywords keep their colon.
         let f = f.name();
         let reads = match f.strip_prefix(':').unwrap_or(&f) {
             "r" | "read" => true,

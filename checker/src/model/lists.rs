@@ -1,29 +1,29 @@
-//! Transactions that append to lists and read them whole.
+//! Defines the sequential specification of list-append transactions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Call, Foreign, Model, Touches, Value};
 
-/// Lists by key, empty at the start. A transaction reads and appends in one step: strict
-/// serializability.
+/// A map of lists, initially empty. Each transaction applies its reads and appends atomically, so
+/// linearizability of this model is strict serializability.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Lists;
 
-/// The parts of a transaction, in order.
+/// The micro-operations of a list-append transaction with their keys, in order.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct ListsOp(Vec<(String, ListOp)>);
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum ListOp {
     Append(Value),
-    /// It held these.
+    /// A read that returned these elements.
     Read(Vec<Value>),
 }
 
 type List = Arc<Vec<Value>>;
 
-/// Whether a transaction appends to lists.
+/// Returns whether `call` is a transaction that appends to a list.
 pub(crate) fn appends(call: &Call<'_>) -> bool {
     call.f == "txn"
         && parts(&call.argument).is_ok_and(|parts| parts.iter().any(|part| part.0 == Kind::Append))
@@ -47,14 +47,14 @@ impl Model for Lists {
         for (place, (kind, key, value)) in asked.into_iter().enumerate() {
             match (kind, &seen) {
                 (Kind::Append, _) => ops.push((key, ListOp::Append(value))),
-                // Nobody knows what it saw.
+                // The result of the read is unknown.
                 (Kind::Read, None) => {}
                 (Kind::Read, Some(seen)) => {
                     let (kind, of, value) = &seen[place];
                     if (*kind, of) != (Kind::Read, &key) {
                         return Err(Foreign);
                     }
-                    // A list that was never made is empty.
+                    // A list that was never created is empty.
                     let items = if *value == Value::Null {
                         Vec::new()
                     } else {
@@ -101,7 +101,7 @@ impl Model for Lists {
     }
 
     fn state_bytes(&self, state: &Self::State) -> usize {
-        // Of the lists that a step leaves as they are, only the pointer is new.
+        // Unchanged lists are shared with the previous state, so they cost only a pointer.
         let longest = state.values().map(|list| list.capacity()).max().unwrap_or_default();
         let keys: usize =
             state.keys().map(|key| key.capacity() + size_of::<(String, List)>() * 3 / 2).sum();
@@ -115,7 +115,7 @@ enum Kind {
     Append,
 }
 
-/// The parts of an operation with this value: one for an operation on a single key.
+/// Parses `value` as the micro-operations of `call`. A single-key operation has exactly one.
 fn parts_of(call: &Call<'_>, value: &Value) -> Result<Vec<(Kind, String, Value)>, Foreign> {
     match (call.f, call.key) {
         ("txn", _) => parts(value),

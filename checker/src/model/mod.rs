@@ -1,14 +1,13 @@
-//! What an object promises when its operations happen one at a time: its sequential specification,
-//! as a small trait.
+//! Defines [`Model`], the sequential specification of an object: how it behaves when its operations
+//! run one at a time.
 //!
-//! A [`Model`] turns an operation of the history into one of its own (`read`), and says what the
-//! object holds afterwards, or that it could not have answered so (`step`). That is all that the
-//! search of [`general`](crate::linearizability::general) needs; the provided methods make it
-//! faster or its witnesses smaller. States are values, not objects with an undo: each different
-//! state is stored once and named by a number, so a step that was made before costs one look-up,
-//! whatever the state's size.
+//! A model converts an operation of the history into its own type (`read`), and returns the state
+//! after it or rejects its result (`step`). The [`general`](crate::linearizability::general) search
+//! needs nothing more; the provided methods make it faster or its witnesses smaller. States are
+//! immutable values with no undo. Each distinct state is interned once, so repeating a step costs
+//! one look-up, whatever the state's size.
 //!
-//! A model of one's own, a register that only grows:
+//! For example, a custom model of a register that only grows:
 //!
 //! ```
 //! use squall_checker::history::History;
@@ -92,30 +91,31 @@ pub(crate) use self::returning::{Echoes, ReturningCounter, returns_a_number};
 pub use self::set::{Set, SetOp};
 pub use self::value::Value;
 
-/// An operation that the model does not know: another function, or a value of another shape. Its
-/// object is then `unknown`, never judged.
+/// Error for an operation whose function or value shape the model does not support. The verdict on
+/// its object is `unknown`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Foreign;
 
-/// One operation as the history has it.
+/// One operation of a history with its values decoded, as passed to a model.
 #[derive(Debug, Clone)]
 pub struct Call<'a> {
-    /// What it does: `read`, `enqueue`.
+    /// The function name, such as `read` or `enqueue`.
     pub f: &'a str,
-    /// The object acted on.
+    /// The key of the object acted on, if any.
     pub key: Option<&'a str>,
-    /// The invocation's value.
+    /// The argument given at invocation.
     pub argument: Value,
-    /// How it ended.
+    /// Whether the operation succeeded, failed or is indeterminate.
     pub outcome: Outcome,
-    /// What its completion saw; `None` if nobody knows, or if it failed without saying.
+    /// The completion's result. `None` if the operation is indeterminate, or failed without
+    /// reporting a value.
     pub seen: Option<Value>,
-    /// The kind of its error: `mismatch`.
+    /// The error kind, such as `mismatch`.
     pub error: Option<&'a str>,
 }
 
 impl<'a> Call<'a> {
-    /// The operation, with its values as values.
+    /// Decodes `operation`, looking up its names and values in `history`.
     pub fn of(history: &'a History, operation: &Operation) -> Call<'a> {
         let seen = match operation.outcome {
             Outcome::Ok => {
@@ -135,47 +135,47 @@ impl<'a> Call<'a> {
     }
 }
 
-/// Which objects an operation has to do with. Objects are judged one by one, because
-/// linearizability is local (Herlihy and Wing 1990, theorem 1; Horn and Kroening 2015 for parts
-/// within an object).
+/// The objects that an operation acts on. Objects are checked independently, because
+/// linearizability is local (Herlihy and Wing 1990, theorem 1; Horn and Kroening 2015 for parts of
+/// an object).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Touches {
-    /// The one its key names.
+    /// The object that the operation's key names.
     Key,
-    /// A part of it that no operation on other parts can influence: one element of a set.
+    /// One independent part of that object, such as an element of a set.
     Member(Value),
-    /// All of these, by their keys' names, in one step.
+    /// All the objects with these keys, atomically.
     Keys(Vec<String>),
-    /// Nobody can tell: it may be any of them.
+    /// Possibly any object.
     Any,
 }
 
-/// A sequential specification.
+/// The sequential specification of an object, against which linearizability is checked.
 pub trait Model {
-    /// One operation in the model's words, its result included. Equal operations are
+    /// An operation in the model's own terms, including its result. Equal operations are
     /// interchangeable.
     type Op: Clone + Eq + Hash;
-    /// What the object holds.
+    /// The object's contents between operations.
     type State: Eq + Hash;
 
-    /// Its name on the command line.
+    /// Returns the model's name as used on the command line.
     fn name(&self) -> &'static str;
 
-    /// What an operation that happened, or of which nobody knows (`call.seen` is then `None`), does
-    /// and saw. `None` if it says nothing.
+    /// Converts a successful or indeterminate call (`call.seen` is then `None`) to a model
+    /// operation. Returns `None` if the call neither changes nor observes the object.
     ///
     /// # Errors
-    /// [`Foreign`] if no object of this model has such an operation.
+    /// [`UnsupportedOperation`] if the model has no such operation.
     fn read(&self, call: &Call<'_>) -> Result<Option<Self::Op>, Foreign>;
 
-    /// What the object holds before any operation.
+    /// Returns the object's state before any operation.
     fn initial(&self) -> Self::State;
 
-    /// What it holds after `op`; `None` if `op` could not have ended so in this state.
+    /// Returns the state after `op`, or `None` if `op` could not have had its result in `state`.
     fn step(&self, state: &Self::State, op: &Self::Op) -> Option<Self::State>;
 
-    /// [`step`](Model::step) in place, for replays of long histories whose states are large:
-    /// whether `op` is allowed. If it is not, the state is left in any condition.
+    /// Applies [`step`](Model::step) in place, for replaying long histories with large states.
+    /// Returns whether `op` is allowed; if not, `state` is unspecified.
     fn advance(&self, state: &mut Self::State, op: &Self::Op) -> bool {
         match self.step(state, op) {
             Some(after) => {
@@ -186,40 +186,40 @@ pub trait Model {
         }
     }
 
-    /// What a definite failure tells. It did not happen, so by default nothing; a compare-and-set
-    /// that failed and says why is a read.
+    /// Returns the observation that a definite failure implies, by default `None`. For example, a
+    /// compare-and-set that fails with a mismatch acts as a read.
     fn failed(&self, call: &Call<'_>) -> Option<Self::Op> {
         let _ = call;
         None
     }
 
-    /// Which objects an operation has to do with.
+    /// Returns the objects that `call` acts on, by default the one its key names.
     fn touches(&self, call: &Call<'_>) -> Touches {
         let _ = call;
         Touches::Key
     }
 
-    /// Whether `op` leaves every state as it is. A history stays linearizable without it, so a
-    /// witness may drop it.
+    /// Returns whether `op` never changes the state. Removing such an operation keeps a history
+    /// linearizable, so a witness may drop it.
     fn observes(&self, op: &Self::Op) -> bool {
         let _ = op;
         false
     }
 
-    /// The values `op` is about, if a history of this model stays linearizable when all operations
-    /// on a value are dropped together.
+    /// Returns the values that `op` involves. Implement this only if dropping all operations on a
+    /// value keeps a history linearizable.
     fn values(&self, op: &Self::Op) -> Vec<Value> {
         let _ = op;
         Vec::new()
     }
 
-    /// What is left of `op` when only some values are kept; `None` if nothing.
+    /// Restricts `op` to the values for which `kept` is true, or returns `None` if nothing remains.
     fn project(&self, op: &Self::Op, kept: &dyn Fn(&Value) -> bool) -> Option<Self::Op> {
         let _ = kept;
         Some(op.clone())
     }
 
-    /// How much memory a state takes, for the budget: what it points to included.
+    /// Returns the bytes that `state` occupies, including heap data, for the memory budget.
     fn state_bytes(&self, state: &Self::State) -> usize {
         size_of_val(state)
     }

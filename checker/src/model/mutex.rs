@@ -1,24 +1,24 @@
-//! A lock.
+//! Defines the sequential specification of a mutex.
 
 use super::{Call, Foreign, Model};
 
-/// `acquire` a free lock, `release` a held one, whoever holds it (Knossos' `mutex`); free at the
-/// start.
+/// A lock that starts free. `acquire` needs it free and `release` needs it held, by any client,
+/// like Knossos' `mutex`.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Mutex;
 
-/// An operation on a [`Mutex`].
+/// An operation on a [`MutexModel`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum MutexOp {
-    /// Free before, held after.
+    /// Acquires the lock, which must be free.
     Acquire,
-    /// Held before, free after.
+    /// Releases the lock, which must be held.
     Release,
 }
 
 impl Model for Mutex {
     type Op = MutexOp;
-    /// Whether it is held.
+    /// Whether the lock is held.
     type State = bool;
 
     fn name(&self) -> &'static str {

@@ -1,7 +1,7 @@
-//! A key-value store whose keys have ETags and can expire.
+//! Defines the sequential specification of a key-value store whose keys have ETags and can expire.
 //!
-//! The model stays deterministic by deciding as late as possible. A key expires only when an operation
-//! needs it to be absent, and the tag of a value stays open until an operation names it.
+//! The model stays deterministic by deciding as late as possible. A key expires only when an
+//! operation needs it to be absent, and a value's ETag stays unknown until an operation names it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,33 +15,35 @@ use crate::history::operation::{MISMATCH, Operation, Outcome};
 use crate::history::value_text::REAL_NULL;
 use crate::history::values::ValueId;
 
-/// The operations of one history with their [`KeyDetail`]s.
+/// The model of a store with ETags and expiry, built for one history and its [`KeyDetail`]s.
 ///
-/// A [`Call`] has no details, so the model checks a [copy](ObjectStore::indexed) of the history in which
-/// the argument of each operation is its index.
+/// A [`Call`] carries no details, so the model checks a [copy](ObjectStoreModel::indexed_history)
+/// of the history in which each operation's argument is its index.
 pub(crate) struct ObjectStore {
     operations: Vec<Result<Option<ObjectOp>, Foreign>>,
-    /// The value of a key that does not exist. Null is the initial value, which may be another.
+    /// The value that represents a missing key. It differs from null if the initial value, which
+    /// null stands for, is something else.
     absent: Value,
-    /// The values that were read or written with a tag, by key and tag.
+    /// The values that were read or written with an ETag, by key and ETag.
     tagged: FxHashMap<(Arc<str>, Arc<str>), Vec<Value>>,
     has_expiry: bool,
 }
 
-/// One operation on an [`ObjectStore`].
+/// An operation on an [`ObjectStoreModel`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct ObjectOp {
     steps: Vec<KeyStep>,
-    /// Whether the store refused it because its condition did not hold.
+    /// Whether the store rejected the operation because its precondition failed.
     is_refused: bool,
-    /// How many of its keys existed.
+    /// For a delete, the number of its keys that existed.
     n_removed: Option<i64>,
-    /// Its interval. It is zero where nothing expires, so that equal operations are interchangeable.
+    /// The operation's interval. It is zero if no key expires, so that equal operations are
+    /// interchangeable.
     invoked_ns: u64,
     returned_ns: u64,
 }
 
-/// What an operation requires of one key and leaves there.
+/// An operation's preconditions on one key, and what it writes there.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 struct KeyStep {
     key: Arc<str>,
@@ -53,11 +55,11 @@ struct KeyStep {
     expires_ns: Option<u64>,
 }
 
-/// The keys that were touched.
+/// The state of all keys that operations have touched.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(crate) struct StoreState {
     objects: BTreeMap<Arc<str>, Object>,
-    /// A key has expired, so no later operation has returned before this time.
+    /// Latest expiry time so far. Operations linearized later must not complete before it.
     now_ns: u64,
 }
 
@@ -71,8 +73,8 @@ struct Object {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Tag {
     Known(Arc<str>),
-    /// No operation has named it yet. It is not that of the different value which it replaced, nor one
-    /// that the store has refused.
+    /// No operation has named the ETag yet. It cannot be that of a different value that was
+    /// overwritten, nor one that the store rejected.
     Open {
         excluded: BTreeSet<Arc<str>>,
     },
@@ -85,7 +87,7 @@ impl Object {
 }
 
 impl ObjectStore {
-    /// The model of the operations for which `is_wanted` holds. The others say nothing.
+    /// Builds the model for the operations that `is_included` accepts, and ignores the others.
     pub(crate) fn new(history: &History, is_wanted: impl Fn(&Operation) -> bool) -> ObjectStore {
         let annotations = history.annotations();
         let has_expiry = annotations.is_some_and(|annotations| annotations.has_expiry());
@@ -114,7 +116,7 @@ impl ObjectStore {
         ObjectStore { operations, absent, tagged, has_expiry }
     }
 
-    /// The history to check with this model.
+    /// Returns a copy of `history` in which each operation's argument is its index.
     pub(crate) fn indexed(history: &History) -> History {
         let mut indexed = history.clone();
         for (operation, index) in indexed.operations.iter_mut().zip(0..) {
@@ -129,7 +131,8 @@ impl ObjectStore {
         operation.as_ref().map(Option::as_ref).map_err(|foreign| *foreign)
     }
 
-    /// Whether the requirements of a step hold; `None` if that depends on a tag which is still open.
+    /// Returns whether `object` meets the preconditions of `step`, or `None` if that depends on an
+    /// unknown ETag.
     fn holds(&self, step: &KeyStep, object: &Object) -> Option<bool> {
         let needs_key = step.requires_presence || step.requires_tag.is_some();
         if step.requires_value.as_ref().is_some_and(|value| *value != object.value)
@@ -148,7 +151,7 @@ impl ObjectStore {
         }
     }
 
-    /// Lets a key expire, if it can have done so before the operation returned.
+    /// Expires `object`, or returns `None` if it cannot have expired before `op` completed.
     fn expire(&self, object: &mut Object, op: &ObjectOp, now_ns: &mut u64) -> Option<()> {
         let expires_ns = object.expires_ns.filter(|expires_ns| *expires_ns <= op.returned_ns)?;
         *now_ns = expires_ns.max(*now_ns);
@@ -156,7 +159,7 @@ impl ObjectStore {
         Some(())
     }
 
-    /// Lets as many keys expire as a delete needs for its count, the earliest first.
+    /// Expires keys, earliest first, until exactly `count` of those that `op` deletes still exist.
     fn remove_count(&self, state: &mut StoreState, op: &ObjectOp, count: i64) -> Option<()> {
         let is_deleted = |key: &Arc<str>| op.steps.iter().any(|step| step.key == *key);
         for step in &op.steps {
@@ -192,7 +195,7 @@ impl ObjectOp {
             _ => Kv.read(&call)?,
         };
         let Some(KvOp(micros)) = op else { return Ok(None) };
-        // A failure that reports the value is a plain read.
+        // A failure that reports the current value is a plain read.
         let none = KeyDetail::default();
         let detail = if call.seen.take().is_some() && call.outcome == Outcome::Fail {
             &none
@@ -298,7 +301,7 @@ impl Model for ObjectStore {
                 state.objects.insert(step.key.clone(), object);
             }
         }
-        // Every later operation returns after this one began, so the bound says no more.
+        // Every later operation completes after this one's invocation, so the bound is redundant.
         if state.now_ns <= op.invoked_ns && !self.observes(op) {
             state.now_ns = 0;
         }
@@ -316,7 +319,7 @@ impl Model for ObjectStore {
     }
 
     fn state_bytes(&self, state: &StoreState) -> usize {
-        /// A node of the map has room for eleven entries, and is at least half full.
+        /// A `BTreeMap` node has room for eleven entries and is at least half full.
         const NODE_ENTRIES: usize = 11;
         let entries = (2 * state.objects.len()).next_multiple_of(NODE_ENTRIES);
         size_of_val(state) + entries * size_of::<(Arc<str>, Object)>()

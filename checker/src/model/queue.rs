@@ -1,25 +1,26 @@
-//! First in, first out.
+//! Defines the sequential specification of a FIFO queue.
 
 use std::collections::VecDeque;
 
 use super::{Call, Foreign, Model, Value};
 
-/// `enqueue` a value and `dequeue` the oldest, or null from an empty queue; empty at the start.
+/// A FIFO queue that starts empty. `enqueue` adds a value; `dequeue` returns the oldest, or null if
+/// the queue is empty.
 ///
-/// A `drain` is many dequeues and not one operation: a history with one is not judged.
+/// `drain` is not atomic, so this model cannot check a history that contains one.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Queue;
 
-/// An operation on a [`Queue`].
+/// An operation on a [`QueueModel`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum QueueOp {
-    /// At the end from now on.
+    /// Adds this value at the back.
     Enqueue(Value),
-    /// Was first.
+    /// A dequeue that returned this value.
     Dequeue(Value),
-    /// Nothing was there.
+    /// A dequeue that found the queue empty.
     Empty,
-    /// Nobody knows what was taken.
+    /// A dequeue whose result is unknown.
     DequeueUnseen,
 }
 
@@ -33,7 +34,7 @@ impl Model for Queue {
 
     fn read(&self, call: &Call<'_>) -> Result<Option<QueueOp>, Foreign> {
         Ok(Some(match (call.f, &call.seen) {
-            // Null is the answer of an empty queue and cannot be told from an element.
+            // An empty queue returns null, so a null element would be ambiguous.
             ("enqueue", _) if call.argument == Value::Null => return Err(Foreign),
             ("enqueue", _) => QueueOp::Enqueue(call.argument.clone()),
             ("dequeue", None) => QueueOp::DequeueUnseen,
@@ -61,7 +62,7 @@ impl Model for Queue {
             }
             QueueOp::Dequeue(value) => (state.front() == Some(value)).then(taken),
             QueueOp::Empty => state.is_empty().then(VecDeque::new),
-            // From an empty queue it takes nothing, which is as if it had never run.
+            // On an empty queue this removes nothing, as if it had never run.
             QueueOp::DequeueUnseen => Some(taken()),
         }
     }
@@ -87,7 +88,8 @@ impl Model for Queue {
         }
     }
 
-    /// An unseen dequeue stays: it is optional, so without the value it took it takes nothing.
+    /// Keeps dequeues with unknown results: they are optional, so they can be skipped if their
+    /// value is dropped.
     fn project(&self, op: &QueueOp, kept: &dyn Fn(&Value) -> bool) -> Option<QueueOp> {
         self.values(op).iter().all(kept).then(|| op.clone())
     }

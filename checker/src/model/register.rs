@@ -1,35 +1,35 @@
-//! One value that is read, written, and replaced if it is what the client expects.
+//! Defines the sequential specifications of registers, with and without compare-and-set.
 
 use std::sync::Arc;
 
 use super::{Call, Foreign, Model, Value};
 
-/// `read` and `write`; null before the first write.
+/// A register with `read` and `write`, whose initial value is null.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Register;
 
-/// [`Register`] with `cas`: `[expected, new]`.
+/// A [`RegisterModel`] that also supports `cas` with the argument `[expected, new]`.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct CasRegister;
 
-/// What an operation saw of a register and did to it.
+/// An operation on one register, including the value that it observed.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum RegisterOp {
-    /// It holds this.
+    /// A read that returned this value.
     Read(Value),
-    /// It does not hold this: a failed compare-and-set that says no more.
+    /// A failed compare-and-set that shows only that the register did not hold this value.
     NotRead(Value),
-    /// It holds this from now on.
+    /// A write of this value.
     Write(Value),
-    /// It held the first and holds the second from now on.
+    /// A successful compare-and-set from the first value to the second.
     Cas(Value, Value),
-    /// It holds what it held with this text behind it; null is the empty text. Only of a store
-    /// ([`Kv`](super::Kv)).
+    /// Appends this text, treating null as the empty string. Only [`KvModel`](super::KvModel) uses
+    /// it.
     Append(Arc<str>),
 }
 
 impl RegisterOp {
-    /// Reads a `read`, `write` or `cas`.
+    /// Parses a `read`, `write` or `cas`. Returns `None` for a read whose result is unknown.
     pub(super) fn of(f: &str, call: &Call<'_>) -> Result<Option<RegisterOp>, Foreign> {
         Ok(match f {
             "read" => call.seen.clone().map(RegisterOp::Read),
@@ -42,9 +42,9 @@ impl RegisterOp {
         })
     }
 
-    /// A failed `cas` that was executed: it reports the value, or at least a mismatch. Any other
-    /// error (a refused connection) compared nothing; no error at all is a mismatch, as in
-    /// Porcupine's etcd model.
+    /// Parses a failed `cas` that reports the current value or a mismatch. Any other error, such as
+    /// a refused connection, means that nothing was compared. A failure without an error counts as
+    /// a mismatch, as in Porcupine's etcd model.
     pub(super) fn of_failed(call: &Call<'_>) -> Option<RegisterOp> {
         if call.f != "cas" {
             return None;
@@ -58,7 +58,8 @@ impl RegisterOp {
         }
     }
 
-    /// The value after it, if `held` allows it. Nothing can be appended to what is no text.
+    /// Returns the register's value after this operation, or `None` if the operation is illegal on
+    /// `current`. Appending to a non-string is illegal.
     pub(super) fn applied(&self, held: &Value) -> Option<Value> {
         match self {
             RegisterOp::Read(seen) => (seen == held).then(|| held.clone()),
@@ -128,7 +129,7 @@ register!(
         f => RegisterOp::of(f, call),
     },
     |_: &Call<'_>| None,
-    // Null is what everything begins with and cannot be dropped.
+    // Null is the initial value, so it cannot be dropped.
     |op: &RegisterOp| match op {
         RegisterOp::Read(value) | RegisterOp::Write(value) if *value != Value::Null =>
             vec![value.clone()],
@@ -141,6 +142,6 @@ register!(
     "cas-register",
     |call: &Call<'_>| RegisterOp::of(call.f, call),
     |call: &Call<'_>| RegisterOp::of_failed(call),
-    // A value dropped could be what a failed or a chained compare-and-set needs.
+    // No value may be dropped, since a failed or chained compare-and-set could depend on it.
     |_: &RegisterOp| Vec::new()
 );

@@ -1,13 +1,12 @@
-//! A counter whose additions return a number.
+//! Defines the sequential specification of a counter whose additions return its value.
 
 use super::{Call, Counter, CounterOp, Foreign, Model};
 use crate::history::History;
 use crate::history::mark::Header;
 use crate::history::operation::Operation;
 
-/// [`Counter`], where an addition returns the value that it left (`after`) or the value that it
-/// found. Which of them the store returns, a file does not say: it is the same throughout, so both
-/// are tried.
+/// A [`CounterModel`] whose additions return the new value (`returns_new_value`) or the old one. A
+/// history does not say which, but a store is consistent, so the checker tries both.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ReturningCounter {
     after: bool,
@@ -23,17 +22,20 @@ impl ReturningCounter {
 /// The functions that add to a counter.
 const ADDITIONS: [&str; 5] = ["add", "inc", "dec", "increment", "decrement"];
 
-/// Which answers only repeat their argument, as many recorders do. If one answer of a function is
-/// another number, all of its answers are numbers of the store's. Squall's own recorder repeats the
-/// argument wherever a client names no number. The header's field `numbered` lists functions whose
-/// answers are numbers anyway: a witness may have kept only those that equal their arguments.
+/// Distinguishes real counter values from results that only echo the argument, as many recorders
+/// write.
+///
+/// If any result of a function differs from its argument, all of that function's results are
+/// counter values. Squall's own recorder echoes the argument whenever a client reports no value.
+/// The header field `numbered` lists functions whose results always count, because a witness may
+/// have kept only results that equal their arguments.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Echoes {
     tells: [bool; ADDITIONS.len()],
 }
 
 impl Echoes {
-    /// By these operations of a history.
+    /// Determines from `operations` which functions return real counter values.
     pub(crate) fn among<'h>(
         history: &'h History,
         operations: impl Iterator<Item = &'h Operation> + Clone,
@@ -54,19 +56,20 @@ impl Echoes {
         Echoes { tells }
     }
 
-    /// Whether one of the operations at these places returned a number.
+    /// Returns whether any operation at `indices` returned a counter value.
     pub(crate) fn has_number(history: &History, places: &[u32]) -> bool {
         let echoes = Echoes::among(history, history.operations.iter());
         let call = |place: u32| Call::of(history, &history.operations[place as usize]);
         places.iter().any(|&place| echoes.number(&call(place)).is_some())
     }
 
-    /// The functions whose answers are all numbers of the store's.
+    /// Returns the functions whose results are all real counter values.
     pub(crate) fn numbered(self) -> Vec<&'static str> {
         ADDITIONS.into_iter().zip(self.tells).filter(|(_, tells)| *tells).map(|(f, _)| f).collect()
     }
 
-    /// The number that an addition returned.
+    /// Returns the counter value that an addition returned, or `None` if it is missing or only an
+    /// echo.
     pub(crate) fn number(self, call: &Call<'_>) -> Option<i64> {
         let tells = self.tells[ADDITIONS.iter().position(|f| *f == call.f)?];
         call.seen.as_ref().filter(|seen| tells || **seen != call.argument)?.integer()
@@ -80,7 +83,7 @@ pub(crate) struct ReturningOp {
     returned: Option<i64>,
 }
 
-/// Whether a completed addition returned a number that is not just its argument again.
+/// Returns whether an addition returned an integer that differs from its argument.
 pub(crate) fn returns_a_number(call: &Call<'_>) -> bool {
     ADDITIONS.contains(&call.f)
         && call.seen.as_ref().is_some_and(|seen| seen.integer().is_some() && *seen != call.argument)

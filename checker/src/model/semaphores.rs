@@ -1,4 +1,4 @@
-//! The names of semaphores: `semaphore-2` has two permits.
+//! Maps semaphore capacities to model names and back; for example, `semaphore-2` has two permits.
 
 use std::num::NonZeroU8;
 use std::sync::LazyLock;
@@ -18,12 +18,12 @@ pub(super) fn name(permits: Option<NonZeroU8>) -> &'static str {
     permits.map_or("semaphore", |permits| &NAMES[usize::from(permits.get()) - 1])
 }
 
-/// What a semaphore is called beside its name, with each number of permits.
+/// Returns the semaphore model's aliases, including one for each capacity.
 pub(super) fn names_with_permits() -> &'static [&'static str] {
     &ALIASES
 }
 
-/// The semaphore with a number of permits in its name.
+/// Parses a model name that includes the capacity, such as `semaphore-2`.
 pub(super) fn named(name: &str) -> Option<ModelChoice> {
     let permits = name.strip_prefix(PREFIX)?;
     permits.parse().ok().map(|permits| ModelChoice::Semaphore(Some(permits)))

@@ -1,26 +1,26 @@
-//! A set of values.
+//! Defines the sequential specification of a set.
 
 use std::collections::BTreeSet;
 
 use super::{Call, Foreign, Model, Touches, Value};
 
-/// `add` and `remove` a value, ask whether it is there (`contains`, true or false), `read` all;
-/// empty at the start.
+/// A set that starts empty. It supports `add`, `remove`, `contains` (true or false), and `read`,
+/// which returns all elements.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Set;
 
-/// An operation on a [`Set`].
+/// An operation on a [`SetModel`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum SetOp {
-    /// In it from now on.
+    /// Inserts this value.
     Add(Value),
-    /// Not in it from now on.
+    /// Removes this value.
     Remove(Value),
-    /// Whether the value is in it.
+    /// A membership test of this value, with its result.
     Contains(Value, bool),
-    /// All that is in it.
+    /// A read that returned exactly these elements.
     Read(BTreeSet<Value>),
-    /// A read that saw this value twice: no set has such an answer.
+    /// A read that returned this value twice, which is never legal.
     Twice(Value),
 }
 
@@ -39,14 +39,14 @@ impl Model for Set {
             ("remove", _) => Some(SetOp::Remove(value())),
             ("contains" | "read", None) => None,
             ("contains", Some(seen)) => {
-                // Some stores answer 1 and 0.
+                // Some stores return 1 and 0 instead of booleans.
                 let there = match seen {
                     Value::Integer(number @ 0..=1) => *number == 1,
                     seen => seen.boolean().ok_or(Foreign)?,
                 };
                 Some(SetOp::Contains(value(), there))
             }
-            // A set that was never made is empty.
+            // A set that was never created is empty.
             ("read", Some(Value::Null)) => Some(SetOp::Read(BTreeSet::new())),
             ("read", Some(seen)) => {
                 let items = seen.members().ok_or(Foreign)?;
@@ -61,7 +61,7 @@ impl Model for Set {
         })
     }
 
-    /// Elements do not influence one another, but where the whole set is read they are seen
+    /// Elements are independent of each other, except that a read of the whole set observes them
     /// together.
     fn touches(&self, call: &Call<'_>) -> Touches {
         match call.f {

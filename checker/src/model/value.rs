@@ -1,4 +1,4 @@
-//! A value of the history as models compare it.
+//! Defines the representation in which models compare the values of a history.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,19 +8,19 @@ use serde_json::value::RawValue;
 use crate::history::History;
 use crate::history::values::ValueId;
 
-/// A JSON value: equal values are equal, whatever their spelling in the file.
+/// A JSON value in canonical form, so that equality does not depend on its spelling in the file.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Value {
-    /// Absent.
+    /// JSON null, or no value.
     Null,
-    /// An integer that fits 64 bits.
+    /// An integer that fits in 64 bits.
     Integer(i64),
-    /// Anything else, as canonical JSON text.
+    /// Any other value, as canonical JSON text.
     Json(Arc<str>),
 }
 
 impl Value {
-    /// The value with this id.
+    /// Looks up an interned value of `history`.
     pub fn of(history: &History, value: ValueId) -> Value {
         match value.integer() {
             Some(integer) => Value::Integer(integer),
@@ -28,7 +28,7 @@ impl Value {
         }
     }
 
-    /// The value with this canonical JSON text, as [`History::value`] gives it.
+    /// Creates a value from canonical JSON text, as returned by [`History::value`].
     pub fn of_json(json: &str) -> Value {
         Value::of_canonical(json)
     }
@@ -40,7 +40,7 @@ impl Value {
         json.parse().map_or_else(|_| Value::Json(json.into()), Value::Integer)
     }
 
-    /// The integer, unless it is something else.
+    /// Returns the integer, or `None` for any other type.
     pub fn integer(&self) -> Option<i64> {
         match self {
             Value::Integer(integer) => Some(*integer),
@@ -48,7 +48,7 @@ impl Value {
         }
     }
 
-    /// The text, unless it is something else.
+    /// Returns the decoded string, or `None` for any other type.
     pub fn text(&self) -> Option<String> {
         match self {
             Value::Json(json) => serde_json::from_str(json).ok(),
@@ -56,12 +56,12 @@ impl Value {
         }
     }
 
-    /// A text as a value.
+    /// Creates a JSON string value from unescaped text.
     pub fn of_text(text: &str) -> Value {
         Value::Json(serde_json::Value::from(text).to_string().into())
     }
 
-    /// The boolean, unless it is something else.
+    /// Returns the boolean, or `None` for any other type.
     pub fn boolean(&self) -> Option<bool> {
         match self {
             Value::Json(json) => json.parse().ok(),
@@ -69,7 +69,7 @@ impl Value {
         }
     }
 
-    /// The items of a list, unless it is something else.
+    /// Returns the items of a list, or `None` for any other type.
     pub fn items(&self) -> Option<Vec<Value>> {
         let Value::Json(json) = self else { return None };
         // The items of a canonical list are canonical.
@@ -77,7 +77,7 @@ impl Value {
         Some(items.into_iter().map(|item| Value::of_canonical(item.get())).collect())
     }
 
-    /// The items of a list, or of a set as EDN's importer writes one: `{"set":[1,2]}`.
+    /// Returns the items of a list, or of a set as the EDN importer encodes it (`{"set":[1,2]}`).
     pub fn members(&self) -> Option<Vec<Value>> {
         #[derive(serde::Deserialize)]
         #[serde(deny_unknown_fields)]
@@ -92,13 +92,13 @@ impl Value {
         })
     }
 
-    /// The two items of a list of two.
+    /// Returns the items of a two-element list, or `None` for anything else.
     pub fn pair(&self) -> Option<(Value, Value)> {
         let [first, second] = <[Value; 2]>::try_from(self.items()?).ok()?;
         Some((first, second))
     }
 
-    /// The name it is as a key: a string's text, a number's digits.
+    /// Returns the value as a key name: a string without its quotes, anything else as JSON text.
     pub fn name(&self) -> String {
         match self {
             Value::Json(json) => serde_json::from_str(json).unwrap_or_else(|_| json.to_string()),

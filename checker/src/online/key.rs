@@ -1,4 +1,5 @@
-//! One key: its live clusters, what is left of the retired ones, and the pass that retires.
+//! Holds the online checker's state for one key: its live clusters and the remains of retired ones.
+//! Also implements the retirement pass.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,46 +9,47 @@ use rustc_hash::FxHashMap;
 use super::{ALWAYS, Asked, Ended, InFlight, LeftKey, Size, Value, place};
 use crate::linearizability::{Certificate, Place, Side};
 
-/// The state of one key.
+/// The online checker's state for one register.
 #[derive(Debug)]
 pub(super) struct Key {
     name: Option<Arc<str>>,
-    /// Never iterated: its order is nobody's.
+    /// The state of each value. Never iterated, because its order is arbitrary.
     values: FxHashMap<Value, Entry>,
-    /// The clusters that certainly happened and are not retired.
+    /// The clusters whose write certainly took effect, and that are not retired.
     live: Vec<Cluster>,
-    /// How many of `values` are retired or refused.
+    /// Number of `values` that are retired or whose write failed.
     retired: usize,
-    /// Invocations of the operations in flight.
+    /// Invocation time and index of each pending operation.
     in_flight: BTreeSet<(i64, u32)>,
     /// The watermark of the last retirement.
     retired_before_ns: i64,
-    /// Whether it waits for a visit by [`Key::retire`].
+    /// Whether the key is queued for [`OnlineKeyState::retire`].
     pub(super) is_to_be_visited: bool,
-    /// Whether nothing more is judged here: its violation was told, or it was left.
+    /// Whether checking has stopped, because a violation was reported or the key was abandoned.
     over: bool,
 }
 
-/// What is known of a value.
+/// The state of one written value.
 #[derive(Debug, Clone, Copy)]
 enum Entry {
-    /// Its write has not returned, and may never, and nobody read it.
+    /// The write is pending or indeterminate, and the value has not been read.
     Unread {
         write: Place,
         invoked_ns: i64,
-        /// What it replaced if it happened, of a compare-and-set.
+        /// For a compare-and-set, the value that it replaces if it takes effect.
         expected: Option<Value>,
     },
-    /// Its place in `live`.
+    /// Index of the value's cluster in `live`.
     Live(usize),
-    /// Its write did not happen.
+    /// The write definitely failed.
     Refused { write: Place },
-    /// Nobody may read it any more: `by` was seen before whatever is still to come, and comes after
-    /// it.
+    /// Reading the value is now a violation, because cluster `by` follows it and precedes all
+    /// future operations.
     Retired { write: Place, returned_first: Place, by: Side },
 }
 
-/// All operations of one value: as in `linearizability::zones`.
+/// The write and the reads of one value, as in `linearizability::zones`. `first` is the earliest to
+/// complete, and `last` the latest to be invoked.
 #[derive(Debug, Clone, Copy)]
 struct Cluster {
     value: Value,
@@ -57,13 +59,13 @@ struct Cluster {
     first_ns: i64,
     last: Place,
     last_ns: i64,
-    /// The compare-and-set that certainly put another value in its place.
+    /// The compare-and-set that certainly replaced this value.
     replaced_by: Option<Place>,
 }
 
 impl Cluster {
-    /// The cluster of a write that has certainly happened, because `first` of its operations
-    /// returned.
+    /// Creates the cluster of a write that certainly took effect, as the completion of `first`
+    /// shows.
     fn new(value: Value, write: Place, write_ns: i64, first: Place, first_ns: i64) -> Cluster {
         Cluster {
             value,
@@ -129,7 +131,7 @@ impl Key {
         }
     }
 
-    /// Takes an invocation; says why the key is left, if it is.
+    /// Records an invocation. Returns the reason if it forces the checker to abandon the key.
     pub(super) fn invoke(&mut self, operation: &InFlight) -> Option<LeftKey> {
         if self.over {
             return None;
@@ -202,7 +204,7 @@ impl Key {
         Ok(())
     }
 
-    /// Takes a completion; the proof, if the key is broken now.
+    /// Records a completion. Returns a certificate if it proves a violation.
     pub(super) fn complete(
         &mut self,
         operation: &InFlight,
@@ -281,15 +283,15 @@ impl Key {
         let write = place(operation.place);
         let number = match self.values.get(&value) {
             Some(&Entry::Live(number)) => number,
-            // Nothing of a write in flight is retired (it holds the watermark), and nobody else
-            // writes its value.
+            // The value cannot be retired, because its pending write holds back the watermark, and
+            // no other operation writes it.
             _ => self.go_live(Cluster::new(value, write, operation.invoked_ns, write, returned_ns)),
         };
         self.live[number].returned(write, returned_ns);
         self.contradiction(number)
     }
 
-    /// A compare-and-set happened, and returned: what it found is as if it had been read.
+    /// Completes a successful compare-and-set as a read of `expected` and a write of `new`.
     fn replaced(
         &mut self,
         operation: &InFlight,
@@ -302,9 +304,9 @@ impl Key {
         found.or_else(|| self.written(operation, new, returned_ns))
     }
 
-    /// A compare-and-set was shown to have happened before it returned, or although it never did.
-    /// Whether a value was there that is retired by now cannot be said: it may have been before
-    /// that.
+    /// Handles a pending or indeterminate compare-and-set whose new value was read. A retired
+    /// `expected` proves nothing, since the compare-and-set may have taken effect before the
+    /// retirement.
     fn shown(&mut self, cas: Place, invoked_ns: i64, expected: Value) -> Option<Certificate> {
         let Some(&Entry::Live(number)) = self.values.get(&expected) else {
             return None;
@@ -313,7 +315,8 @@ impl Key {
         self.contradiction(number).or_else(|| self.replace(cas, expected))
     }
 
-    /// A value that is written once is replaced once.
+    /// Records that `cas` replaced `expected`. Values are unique, so a second replacement is a
+    /// violation.
     fn replace(&mut self, cas: Place, expected: Value) -> Option<Certificate> {
         let Some(&Entry::Live(number)) = self.values.get(&expected) else {
             return None;
@@ -325,7 +328,7 @@ impl Key {
     fn refused(&mut self, operation: &InFlight, value: Value) -> Option<Certificate> {
         let write = place(operation.place);
         if let Some(&Entry::Live(number)) = self.values.get(&value) {
-            // It was read before it returned, and only a read can have made it live.
+            // The write had not completed, so only a read can have made its value live.
             let read = self.live[number].first;
             return Some(Certificate::RefusedWriteRead { read, write });
         }
@@ -341,8 +344,8 @@ impl Key {
         number
     }
 
-    /// A contradiction of the cluster that has just changed. Retired ones need no look; see the
-    /// module's head.
+    /// Finds a live cluster that conflicts with the one at `index`. The parent module explains why
+    /// retired clusters need no check.
     fn contradiction(&self, number: usize) -> Option<Certificate> {
         let changed = &self.live[number];
         let mut others = self.live.iter().enumerate().filter(|(other, _)| *other != number);
@@ -350,8 +353,8 @@ impl Key {
         Some(Certificate::Overlap { one: other.side(), other: changed.side() })
     }
 
-    /// Retires what can be. No invocation with a stamp before `settled_ns` is still to come. Says
-    /// whether more can be retired later without another invocation.
+    /// Retires as many clusters as possible, given that no invocation before `settled_ns` can still
+    /// arrive. Returns whether a later call may retire more without another invocation.
     pub(super) fn retire(&mut self, settled_ns: i64) -> bool {
         let watermark_ns =
             self.in_flight.first().map_or(settled_ns, |(oldest_ns, _)| settled_ns.min(*oldest_ns));
@@ -360,9 +363,9 @@ impl Key {
             || self.live.iter().any(|cluster| cluster.first_ns >= watermark_ns)
     }
 
-    /// Retires every cluster that must come before one which returned before the watermark. It is
-    /// enough to look at the one of those with the largest `s`, and for that one itself at the
-    /// second.
+    /// Retires every cluster that must precede one that completed before the watermark. Among those
+    /// it suffices to compare with the latest-invoked cluster, and to compare that cluster with the
+    /// second latest.
     fn retire_before(&mut self, watermark_ns: i64) {
         let (mut largest, mut second): (Option<Cluster>, Option<Cluster>) = (None, None);
         for cluster in self.live.iter().filter(|cluster| cluster.first_ns < watermark_ns) {

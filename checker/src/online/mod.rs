@@ -1,44 +1,41 @@
-//! The check of registers while a run goes on: events in, the first violation out, as soon as it is
-//! certain.
+//! Checks registers for linearizability while a run is in progress, and reports the first violation
+//! as soon as it is certain.
 //!
-//! It is the rule of [`linearizability`](crate::linearizability) for registers whose written values
-//! are all different (clusters that may not each have to come before the other), fed event by event
-//! and with bounded memory. It is pure: it has no clock and no thread, and judges the same prefix
-//! of a history like the check of the whole file, no sooner and no later.
+//! This is the cluster algorithm of [`linearizability`](crate::linearizability) for registers with
+//! unique written values, applied event by event with bounded memory. A *cluster* is a value's
+//! write and its reads; `f(u)` is the first completion in cluster u and `s(u)` its last invocation.
+//! No two clusters may each have to precede the other. The checker uses no clock and no thread, and
+//! rejects the same prefix of a history as the offline check. Rerunning the offline check every
+//! second instead would take time quadratic in the run's length, and detect violations later.
 //!
-//! **The watermark** of a key is the invocation of its oldest operation in flight: whatever
-//! completes from now on began there or later. Cluster u is *retired* when some v has `f(u) < s(v)`
-//! and `f(v)` before the watermark: v must come after u, and had been seen before anything that is
-//! still to come began, so every further read of u is a violation and u can say nothing else any
-//! more:
+//! **Watermark.** A key's watermark is the invocation time of its oldest pending operation; every
+//! future completion was invoked at or after it. Cluster u is *retired* once some v has
+//! `f(u) < s(v)` and `f(v)` before the watermark. Then v follows u and precedes all future
+//! operations, so any further read of u is a violation, and u can take part in no other conflict:
 //!
-//! - `s(u) <= f(v)`, or u and v contradicted each other already; so `s(u)` is before the watermark,
-//!   and an operation that returns later cannot have to come before u;
-//! - a cluster x that must come before u (`f(x) < s(u)`) must come before v too, or its own return
-//!   is after v's begin: in either case it is retired in the same pass. Therefore a pass decides
-//!   over all live clusters together, and never one by one.
+//! - `s(u) <= f(v)`, or u and v would already conflict. So `s(u)` is before the watermark, and an
+//!   operation that completes later cannot have to precede u.
+//! - A cluster x that must precede u (`f(x) < s(u)`) must precede v too, or else completes after
+//!   v's invocation. Either way it is retired in the same pass, which is why a pass considers all
+//!   live clusters together.
 //!
-//! What stays is one entry per retired value with the operations that prove the next read of it
-//! stale. Operations of unknown outcome do not hold the watermark, or it would stop for ever at the
-//! first one: their value, while nobody has read it, orders nothing, and its first reader is
-//! stamped after the watermark like everybody.
+//! Each retired value keeps one entry, with the operations that prove a later read of it stale.
+//! Indeterminate operations do not hold back the watermark, or the first one would stop it for
+//! ever. Their value imposes no order until it is read, and its first reader is invoked after the
+//! watermark.
 //!
-//! **Compare-and-set.** A successful one read what it expected and wrote something new, in one
-//! moment; as two operations in the same time it is allowed whatever it is allowed as one. So what
-//! is told of it is certain: it found what nobody wrote or what was replaced before, two replaced
-//! the same value, or one of the two values contradicts others. That nothing may stand between its
-//! two halves is left to the check of the whole history; so a few violations are told at the end
-//! only. One that failed and says what it saw is a read; one of unknown outcome happened if
-//! somebody saw what it wrote.
+//! **Compare-and-set.** A successful one is checked as a read and a write over the same interval.
+//! That permits everything the atomic operation permits, so reported violations are certain: it
+//! found a value that was never written or already overwritten, two of them replaced the same
+//! value, or one of its two values conflicts with another. Only the offline check verifies
+//! atomicity, so a few violations are reported at the end. A failed one that reports the current
+//! value is a read; an indeterminate one took effect if its new value is read.
 //!
-//! **Late lines.** The recorder's queue is causally closed, but a thread may be held up between its
-//! stamp and its queue, so times go back a little between processes. The watermark therefore stays
-//! behind the newest time by a slack. An invocation that is later still, and older than a
-//! retirement of its key, takes the key out of this check, which says so; it never makes a wrong
-//! answer.
-//!
-//! The decision not taken was to run the whole check again every second: it costs the square of the
-//! run's length, and finds later.
+//! **Late events.** The recorder's queue is causally closed, but a thread may be delayed between
+//! taking its timestamp and enqueueing, so timestamps of different processes are slightly out of
+//! order. The watermark therefore trails the newest timestamp by a slack. If an invocation arrives
+//! later still and predates a retirement on its key, the checker abandons that key and says so; it
+//! never gives a wrong verdict.
 
 mod key;
 #[cfg(test)]
@@ -52,97 +49,96 @@ use rustc_hash::FxHashMap;
 use self::key::Key;
 use crate::linearizability::{Certificate, Place};
 
-/// A value as the online check tells values apart.
+/// A register value, as far as the online checker distinguishes values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Value {
-    /// Nothing was ever written.
+    /// The initial value, before any write.
     Null,
-    /// What clients write.
+    /// An integer, which is what Squall's clients write.
     Integer(i64),
-    /// Anything else. Read, it is something nobody wrote; a key to which it is written is left to
-    /// the check of the whole history.
+    /// Any other value. Reading it is a phantom read; writing it leaves the key to the offline
+    /// check.
     Foreign,
 }
 
-/// What an invocation asks for.
+/// The register operation that an invocation requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Asked {
-    /// A read.
+    /// A read of the current value.
     Read,
     /// A write of this value.
     Write(Value),
     /// A compare-and-set.
     Cas {
-        /// What has to be there.
+        /// The value that the register must hold.
         expected: Value,
-        /// What is there afterwards.
+        /// The value to write.
         new: Value,
     },
-    /// Anything else; its key is left to the check of the whole history.
+    /// Any other operation, which leaves its key to the offline check.
     Other,
 }
 
-/// How an operation ended.
+/// The completion of a register operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ended {
-    /// `ok`; what a read saw. The value of a write is ignored.
+    /// `ok`, with the value that a read returned. The value is ignored for writes.
     Ok(Value),
-    /// `fail`: it did not happen and never will.
+    /// `fail`: the operation had no effect and never will.
     Failed,
-    /// `fail` of a compare-and-set: it did not happen, and this was there instead of what it
-    /// expected.
+    /// `fail` of a compare-and-set that found this value instead of the expected one.
     Differed(Value),
-    /// `info`: it may have happened, then or later.
+    /// `info`: the operation may have taken effect, or may do so later.
     Unknown,
 }
 
-/// The first violation of a key.
+/// The first linearizability violation that the online checker found on a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// The key; `None` for operations without one.
+    /// The affected key; `None` for operations without a key.
     pub key: Option<Arc<str>>,
-    /// Its proof, over the numbers under which the operations were invoked. Where compare-and-sets
-    /// take part it names the operations that contradict each other; how their values follow from
-    /// one another, the check of the whole history tells.
+    /// The proof, in terms of the indices given at invocation. If compare-and-sets are involved, it
+    /// names only the conflicting operations; the offline check explains how their values are
+    /// chained.
     pub certificate: Certificate,
-    /// The stamp of the completion that made it certain, in nanoseconds.
+    /// Time of the completion that made the violation certain, in nanoseconds.
     pub completed_ns: u64,
 }
 
-/// A key that this check does not judge, and why.
+/// A key that the online checker leaves to the offline check, with the reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeftKey {
-    /// The key; `None` for operations without one.
+    /// The affected key; `None` for operations without a key.
     pub key: Option<Arc<str>>,
-    /// Why, lower case, without a full stop.
+    /// Why the key was abandoned: lower case, without a full stop.
     pub reason: String,
 }
 
-/// What the check remembers, summed over its keys.
+/// The number of values that the online checker keeps in memory, summed over all keys.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Size {
-    /// Values that may still be read.
+    /// Values that may still legally be read.
     pub live: usize,
-    /// Values of writes that have not returned and that nobody has read.
+    /// Values whose write has not completed, and that have not been read.
     pub unread: usize,
-    /// Values that nobody may read any more, and refused ones: one small entry each.
+    /// Values that are retired or whose write failed. Each takes one small entry.
     pub retired: usize,
 }
 
-/// The check. It takes lines in the order of the recorder's queue.
+/// An incremental linearizability checker for registers. It takes events in the order of the
+/// recorder's queue.
 #[derive(Debug, Default)]
 pub struct Online {
     slack_ns: i64,
     newest_ns: i64,
     keys: Vec<Key>,
-    /// Never iterated: its order is nobody's.
+    /// Index into `keys` by name. Never iterated, because its order is arbitrary.
     key_of: FxHashMap<Option<Arc<str>>, usize>,
-    /// The operation in flight of each process. Never iterated.
+    /// The pending operation of each process. Never iterated.
     in_flight: FxHashMap<u64, InFlight>,
     left: Vec<LeftKey>,
-    /// Keys in which something can be retired, each once. One of them is visited per completion, so
-    /// that keys which nobody uses any more shrink, too, and no completion costs more than one
-    /// key's live values.
+    /// The keys that may have values to retire, without duplicates. Each completion processes one,
+    /// so that idle keys shrink too, and no completion costs more than one key's live values.
     to_visit: VecDeque<usize>,
 }
 
@@ -155,14 +151,14 @@ struct InFlight {
 }
 
 impl Online {
-    /// A check that allows lines to come up to `slack_ns` after lines with later stamps. 0 for a
-    /// history in order of time.
+    /// Creates a checker that tolerates events arriving up to `slack_ns` after events with later
+    /// timestamps. Use 0 for a history sorted by time.
     pub fn new(slack_ns: u64) -> Online {
         Online { slack_ns: finite(slack_ns), ..Online::default() }
     }
 
-    /// Takes an invocation. `place` is the caller's number of the operation, different for each and
-    /// below 2^32 - 1.
+    /// Records an invocation. `index` identifies the operation; it must be unique and below 2^32 -
+    /// 1.
     pub fn invoke(
         &mut self,
         process: u64,
@@ -187,9 +183,9 @@ impl Online {
         self.in_flight.insert(process, in_flight);
     }
 
-    /// Takes the completion of the process's operation, and says whether the history is broken now
-    /// and was not before. A completion of nothing is passed over, and so is everything on a key
-    /// whose violation was told.
+    /// Records the completion of the process's pending operation, and returns the violation if this
+    /// completion proves one. Ignores completions without an invocation, and keys that already have
+    /// a violation.
     pub fn complete(&mut self, process: u64, ended: Ended, time_ns: u64) -> Option<Violation> {
         let returned_ns = finite(time_ns);
         self.newest_ns = self.newest_ns.max(returned_ns);
@@ -213,12 +209,12 @@ impl Online {
         }
     }
 
-    /// Keys that were taken out of this check since the last call, in their order.
+    /// Returns the keys abandoned since the last call, oldest first.
     pub fn newly_left(&mut self) -> Vec<LeftKey> {
         std::mem::take(&mut self.left)
     }
 
-    /// What it remembers.
+    /// Returns the number of values that the checker keeps in memory.
     pub fn size(&self) -> Size {
         self.keys.iter().map(Key::size).fold(Size::default(), |sum, size| Size {
             live: sum.live + size.live,
@@ -228,10 +224,10 @@ impl Online {
     }
 }
 
-/// Before everything that happened: the write of null.
+/// The time of the initial write of null, before all operations.
 const ALWAYS: i64 = i64::MIN;
 
-/// A time that is neither before nor after everything.
+/// Converts a timestamp to `i64`, clamped so that it never equals the minimum or maximum sentinel.
 fn finite(time_ns: u64) -> i64 {
     i64::try_from(time_ns).unwrap_or(i64::MAX).min(i64::MAX - 1)
 }

@@ -1,5 +1,5 @@
-//! The online check against the check of the whole file, prefix by prefix; its memory; what it
-//! leaves.
+//! Compares the online checker with the batch checker on history prefixes. Also tests its memory
+//! use and the keys that it defers to the batch checker.
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -14,7 +14,7 @@ use crate::linearizability::tests::random::{self, Values};
 use crate::linearizability::{check, verify};
 use crate::verdict::Verdict;
 
-/// One line: when, invocation or completion, and of which operation.
+/// The invocation or completion of one operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Line {
     time_ns: u64,
@@ -22,8 +22,8 @@ struct Line {
     place: usize,
 }
 
-/// The lines in order of time, invocations first. Half of the unknown outcomes are said by an
-/// `info`, the others by silence.
+/// Returns the events in time order, with invocations first on ties. Half of the indeterminate
+/// operations complete with `info`, and the rest never complete.
 fn lines(operations: &[Operation], chance: &mut ChaCha8Rng) -> Vec<Line> {
     let mut lines = Vec::new();
     for (place, operation) in operations.iter().enumerate() {
@@ -76,13 +76,13 @@ fn feed(online: &mut Online, history: &History, line: Line) -> Option<Violation>
     None
 }
 
-/// Feeds the lines until the first violation; the number of lines it took.
+/// Feeds events until the first violation, and returns it with the number of events consumed.
 fn feed_all(online: &mut Online, history: &History, lines: &[Line]) -> Option<(usize, Violation)> {
     (1..).zip(lines).find_map(|(taken, &line)| Some((taken, feed(online, history, line)?)))
 }
 
-/// The operations as the reader would give them if the file ended after `lines`. Those that have
-/// not begun become reads without an answer, which say nothing, so that places stay.
+/// Returns the history as if the file ended after `events`. Operations not yet invoked become
+/// pending reads, which constrain nothing but keep the indices stable.
 fn prefix(history: &History, lines: &[Line]) -> History {
     let operations = &history.operations;
     let mut begun = vec![false; operations.len()];
@@ -108,9 +108,10 @@ fn batch_finds_a_violation(history: &History, lines: &[Line]) -> bool {
     check(&prefix(history, lines))[0].verdict == Verdict::Invalid
 }
 
-/// Both checks say the same of the whole and of the two prefixes around the first violation, and
-/// its proof stands. In order of time a broken prefix stays broken, so this is the same answer for
-/// every prefix.
+/// Checks that the online checker reports a violation, with a valid certificate, at exactly the
+/// first prefix that the batch checker rejects. Returns whether there is a violation.
+///
+/// In time order an invalid prefix stays invalid, so two adjacent prefixes cover all of them.
 #[track_caller]
 fn check_alike(history: &History, lines: &[Line]) -> bool {
     let mut online = Online::new(0);
@@ -151,8 +152,8 @@ fn says_the_same_as_the_check_of_the_whole_file_on_a_hundred_thousand_small_hist
     assert!((rounds(20_000)..rounds(95_000)).contains(&broken), "{broken} broken");
 }
 
-/// Whatever is told is true of what was seen until then, and nearly everything that is true is told
-/// at once. Returns whether the whole is broken, and whether that was told.
+/// Checks that the batch checker confirms any violation reported online. Returns whether the
+/// history is invalid, and whether the online checker reported that.
 #[track_caller]
 fn check_truth(history: &History, lines: &[Line]) -> (bool, bool) {
     let mut online = Online::new(0);
@@ -193,7 +194,7 @@ fn what_it_says_of_compare_and_sets_is_true_and_seldom_late() {
     assert!(told * 100 > broken * 80, "{told} of {broken} told");
 }
 
-/// A compare-and-set by process 0.
+/// Invokes and completes a compare-and-set on key `a` as process 0.
 fn cas(
     online: &mut Online,
     expected: Value,
@@ -313,7 +314,7 @@ fn an_invocation_past_the_slack_leaves_its_key_and_nothing_else() {
     assert!(online.complete(8, Ended::Ok(Value::Integer(99)), 700).is_some());
 }
 
-/// A write by process 0.
+/// Invokes and completes a successful write as process 0.
 fn write(online: &mut Online, key: &str, integer: i64, invoked_ns: u64, returned_ns: u64) {
     let asked = Asked::Write(Value::Integer(integer));
     online.invoke(0, integer as u32, Some(key.into()), asked, invoked_ns);
@@ -336,14 +337,14 @@ fn a_key_with_a_value_written_twice_is_left_to_the_check_of_the_whole_history() 
     assert_eq!(online.newly_left(), [], "said once");
 }
 
-/// A million operations of an atomic register by `clients`, one write in two, one unknown outcome
-/// in a hundred; `key_of` names the key of each. Returns the most that was remembered of live and
-/// of unread values, and what was retired at the end.
+/// Feeds a million operations on atomic registers: half are writes, and 1 % are indeterminate.
+/// `key_of` maps an operation number to its key. Returns the peak numbers of live and unread
+/// values, and the final number of retired values.
 fn long_run(clients: u64, key_of: impl Fn(u64) -> u64) -> (usize, usize, usize) {
     let mut chance = ChaCha8Rng::seed_from_u64(34);
     let mut online = Online::new(0);
     let mut current = std::collections::BTreeMap::new();
-    // Of each process in flight: its key, and what its read saw, or the value of its write.
+    // Each client's pending operation: key, step, whether it writes, and the value to write.
     let mut open: Vec<Option<(u64, u64, bool, Value)>> = vec![None; clients as usize];
     let mut process_of: Vec<u64> = (0..clients).collect();
     let (mut live, mut unread) = (0, 0);
@@ -361,7 +362,7 @@ fn long_run(clients: u64, key_of: impl Fn(u64) -> u64) -> (usize, usize, usize) 
                 open[client] = Some((key, step, is_write, written));
             }
             Some((key, _, is_write, written)) => {
-                // It takes effect now, unless it is lost.
+                // The operation takes effect at its completion, unless it is a lost write.
                 let ended = if is_write && chance.random_ratio(1, 50) {
                     process_of[client] += clients;
                     Ended::Unknown
@@ -396,7 +397,7 @@ fn a_million_operations_on_one_key_leave_a_few_live_values() {
 #[ignore = "a very large input"]
 fn keys_that_are_rotated_leave_a_few_live_values_each() {
     let (live, _, retired) = long_run(20, |number| number / 1_000);
-    // What overlapped the last operations on a key stays: 20 clients, a few values.
+    // Values that overlap the last operations on a key stay live: a few for 20 clients.
     assert!(live <= 10 * 1_000, "{live} live on a thousand keys");
     assert!(retired > 450_000, "{retired} retired");
 }

@@ -1,4 +1,5 @@
-//! k-atomicity: the smallest k such that each read returns one of the last k values.
+//! Computes k-atomicity: the smallest k such that each read returns one of the last k values
+//! written.
 
 use std::collections::BTreeSet;
 
@@ -7,9 +8,10 @@ use super::registers::{ALWAYS, Registers, Value};
 use super::two::{Block, impossible_part};
 use crate::linearizability::Place;
 
-/// Whether reads return the last value, one of the last two, or older ones.
+/// The k-atomicity of a history: whether reads return the latest value, one of the last two, or
+/// older ones.
 ///
-/// A history has the largest k of its registers.
+/// The k of a history is the largest k of its registers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Atomicity {
@@ -17,17 +19,17 @@ pub enum Atomicity {
     One,
     /// Each read returns one of the last two values.
     Two,
-    /// Some read returned an older value in any order of the writes. These operations of one
-    /// register show it, and none of its writes can be left out.
+    /// In every order of the writes, some read returns an older value. These operations on one
+    /// register prove it, and none of the writes is redundant.
     AtLeastThree(Vec<Place>),
-    /// No k is large enough: this read returned what nobody had written by then.
+    /// No k is large enough: this read returned a value that had not been written yet.
     Never(Place),
 }
 
-/// Blocks that may be looked at while a proof is made smaller.
+/// Work limit for minimising a witness, in blocks examined.
 const BLOCKS_MAX: usize = 20_000_000;
 
-/// Decides k for all registers together.
+/// Determines the k-atomicity of all registers together, up to k = 3.
 pub fn atomicity(registers: &Registers<'_>) -> Atomicity {
     if let Some(read) = registers.keys.iter().find_map(|register| register.impossible.first()) {
         return Atomicity::Never(*read);
@@ -46,13 +48,13 @@ pub fn atomicity(registers: &Registers<'_>) -> Atomicity {
     Atomicity::Two
 }
 
-/// The operations of a smallest part that is still impossible.
+/// Shrinks `subset`, which is not 2-atomic, and returns the operations of a minimal counterexample.
 fn witness(values: &[Value], mut part: Vec<usize>) -> Vec<Place> {
     let is_impossible = |part: &[Value]| {
         let blocks: Vec<Block> = part.iter().map(Block::of).collect();
         impossible_part(&blocks).is_some()
     };
-    // The search went wrong at the end of what is left, so that the latest values nearly suffice.
+    // The search failed at the end of the subset, so its latest values are usually enough.
     part.sort_unstable();
     let all: Vec<Value> = part.into_iter().map(|place| values[place]).collect();
     let mut count = 4;
@@ -64,7 +66,7 @@ fn witness(values: &[Value], mut part: Vec<usize>) -> Vec<Place> {
     let mut places = BTreeSet::new();
     for at in 0..smallest.len() {
         let whole = smallest[at];
-        // Reads that are not needed are left out, too.
+        // Drop unnecessary reads too.
         let without_last = Value { last_read_ns: ALWAYS, last_read: whole.write, ..whole };
         let by_write = Value { known_ns: whole.acknowledged_ns, known_by: whole.write, ..whole };
         for simpler in [without_last, by_write] {
@@ -94,8 +96,8 @@ fn witness(values: &[Value], mut part: Vec<usize>) -> Vec<Place> {
     places.into_iter().collect()
 }
 
-/// Leaves out whatever is not needed, in large pieces first, until nothing can be left out or it
-/// took too long.
+/// Removes unnecessary values, in large chunks first as in delta debugging, until none can be
+/// removed or the work limit is reached.
 fn smallest(mut part: Vec<Value>, is_impossible: impl Fn(&[Value]) -> bool) -> Vec<Value> {
     let mut looked_at = 0;
     let mut piece = part.len().div_ceil(2);

@@ -1,38 +1,40 @@
-//! Δ and Γ: how far a history is from linearizable, in time.
+//! Computes Δ and Γ, which measure in time how far a history is from linearizable.
 //!
 //! Source: Golab, Li and Shah, "Analyzing Consistency Properties for Fun and Profit", PODC 2011 (Δ);
 //! Golab et al., "Client-centric Benchmarking of Eventual Consistency", ICDCS 2014 (Γ).
 //!
-//! Of two values, u must come before v if u was known before an operation of v began. The history is
-//! linearizable unless two values must each come before the other (`linearizability/zones.rs`). Δ
-//! asks by how much reads must begin earlier until no such pair is left; Γ by how much all
-//! operations together must be stretched, half of it at each end.
+//! Value u must precede value v if u was known to be written before some operation on v was
+//! invoked. The history is linearizable unless two values must each precede the other
+//! (`linearizability/zones.rs`). Δ is how much earlier reads must be invoked to remove every such
+//! conflict. Γ is how much all operations must be stretched, half at each end.
 //!
-//! For each value the worst conflict with a value that was known before it is found by one binary
-//! search: going through the older ones in the order in which they became known, what v costs only
-//! falls, and what the older ones cost, taken together, only rises.
+//! One binary search finds each value's worst conflict with an older value. With the older values
+//! in the order in which they became known, the cost of moving v only falls, and the cost of moving
+//! all the older ones only rises.
 //!
-//! An acknowledged write that no read ever saw, although older values were read after it, is *lost*.
-//! No time says when it would have appeared, so such writes are counted apart.
+//! An acknowledged write is *lost* if it is never read although older values are read after it. It
+//! has no finite Δ, so lost writes are counted separately.
 
 use super::registers::{ALWAYS, NEVER, Register, Registers, Value};
 use crate::sorting::LightSort as _;
 
-/// The conflicts of a history: one for each value that cannot stand after an older one.
+/// The Δ and Γ of each conflict in a history: one for each value that conflicts with an older
+/// value.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Gaps {
-    /// By how much reads must begin earlier, for each conflict, smallest first. The last one is the
-    /// Δ of the history.
+    /// For each conflict, how much earlier reads must be invoked, in ascending order. The last
+    /// entry is the history's Δ.
     pub delta_ns: Vec<u64>,
-    /// By how much operations must be stretched, for each conflict, smallest first. The last one is
-    /// the Γ of the history.
+    /// For each conflict, how much operations must be stretched, in ascending order. The last entry
+    /// is the history's Γ.
     pub gamma_ns: Vec<u64>,
-    /// Acknowledged writes that nobody saw, although an older value was read afterwards.
+    /// Number of acknowledged writes that were never read, although an older value was read
+    /// afterwards.
     pub lost_writes: u64,
 }
 
-/// Finds the conflicts of all registers.
+/// Computes Δ and Γ for the conflicts of all registers.
 pub fn gaps(registers: &Registers<'_>) -> Gaps {
     let mut gaps = Gaps::default();
     registers.keys.iter().for_each(|register| add_gaps(register, &mut gaps));
@@ -41,7 +43,7 @@ pub fn gaps(registers: &Registers<'_>) -> Gaps {
     gaps
 }
 
-/// The values that certainly happened, by the time when they were known.
+/// Returns the values that were certainly written, sorted by when that became known.
 pub(super) fn by_time_known(register: &Register) -> Vec<Value> {
     let mut values: Vec<Value> = register.values.iter().copied().filter(Value::happened).collect();
     values.light_sort_by_key(|value| (value.known_ns, value.begun_ns));
@@ -50,7 +52,7 @@ pub(super) fn by_time_known(register: &Register) -> Vec<Value> {
 
 fn add_gaps(register: &Register, gaps: &mut Gaps) {
     let values = by_time_known(register);
-    // Up to each value: when the last read of any of them began.
+    // Running maximum of the invocation times of the values' last reads.
     let mut last_reads = Vec::with_capacity(values.len());
     let mut last_read_ns = ALWAYS;
     for (place, value) in values.iter().enumerate() {
@@ -79,16 +81,17 @@ fn add_gaps(register: &Register, gaps: &mut Gaps) {
     }
 }
 
-/// Values that were known before another.
+/// The values that became known before a given value.
 struct Older<'a> {
     values: &'a [Value],
-    /// When the last read of each value or one before it began.
+    /// For each value, the latest invocation of a read of it or of any earlier value.
     last_reads: &'a [i64],
 }
 
 impl Older<'_> {
-    /// What it takes to put `value` after all of them: of each the cheaper of two ways, and of those
-    /// the worst. `own` is what `value` must give to stand before one that was known at a time.
+    /// Returns the largest cost of resolving a conflict between `value` and an older value, taking
+    /// the cheaper of the two orders for each. `own_cost` gives the cost of ordering `value` before
+    /// a value known at a given time.
     fn worst(&self, value: &Value, own: impl Fn(i64) -> i64) -> Option<u64> {
         let theirs = |place: usize| self.last_reads[place].saturating_sub(value.known_ns);
         let (mut from, mut to) = (0, self.values.len());

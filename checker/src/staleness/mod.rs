@@ -1,23 +1,24 @@
-//! How far registers are from linearizable: which reads were stale and by how much.
+//! Measures how far register histories are from linearizable: which reads were stale, and by how
+//! much.
 //!
-//! The verdict says whether a promise was broken. These figures say how badly, so that two settings
-//! of a store can be compared. All of them follow from the history alone:
+//! A verdict says whether a guarantee was violated. These metrics say how badly, so that two
+//! configurations of a store can be compared. All are computed from the history alone:
 //!
-//! | function | figure |
+//! | function | metric |
 //! |---|---|
-//! | [`stale_reads`] | reads that surely missed a newer write, how many writes they missed, and how long after the write (*t-visibility*) |
-//! | [`gaps`] | Δ and Γ: by how much operations must be moved or stretched until the history is linearizable |
+//! | [`stale_reads`] | reads that certainly missed a newer write, how many writes they missed, and how long after the write (*t-visibility*) |
+//! | [`delta_gamma`] | Δ and Γ: how far operations must be moved or stretched to make the history linearizable |
 //! | [`atomicity`] | *k*-atomicity: the smallest k such that each read returns one of the last k values |
-//! | [`session_breaches`] | session guarantees that a client saw broken |
+//! | [`session_breaches`] | violations of session guarantees |
 //!
-//! **Unknown outcomes.** A write of unknown outcome that a read saw happened, and the first such
-//! read bounds its time. One that nobody saw may never have happened, so it accuses nobody. A store
-//! that is linearizable therefore has zeros everywhere and k = 1.
+//! **Indeterminate writes.** One whose value was read took effect, and the first such read bounds
+//! its time. One that was never read may not have taken effect, and is ignored. A linearizable
+//! store therefore has zeros everywhere and k = 1.
 //!
-//! **Values must differ.** A read names its write by its value. Keys where a value was written twice
-//! and objects that are not registers are left out and counted ([`Registers::left_out`]).
+//! **Values must be unique**, because a read identifies its write by value. Keys with a repeated
+//! value, and objects that are not registers, are skipped and counted ([`Registers::left_out`]).
 //!
-//! A compare-and-set counts as a read and a write at the same time.
+//! A compare-and-set counts as a simultaneous read and write.
 //!
 //! ```
 //! use squall_checker::history::History;

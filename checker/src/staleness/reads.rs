@@ -1,40 +1,40 @@
-//! Reads that surely missed a newer write.
+//! Counts stale reads: reads that certainly missed a newer write.
 //!
-//! A read is stale if another write began after the write that it saw was acknowledged, and was
-//! itself acknowledged before the read began. A read that merely does not see the last acknowledged
-//! write is not stale by that alone: with several writers the value that it saw may well be newer.
+//! A read is stale if another write was invoked after the observed write was acknowledged, and was
+//! itself acknowledged before the read was invoked. Missing the last acknowledged write is not
+//! enough: with concurrent writers, the observed value may be the newer one.
 
 use super::registers::{ALWAYS, NEVER, Read, Register, Registers, Value};
 use crate::sorting::LightSort as _;
 
-/// Stale reads of a history, and what they missed.
+/// Counts of the stale reads in a history and of the writes that they missed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct StaleReads {
-    /// Successful reads.
+    /// Number of successful reads.
     pub all: u64,
-    /// Those that missed at least one newer write.
+    /// Number of reads that missed at least one newer write.
     pub stale: u64,
-    /// At place k − 1: reads that missed at least k newer writes (*k-staleness*).
+    /// Element k − 1 is the number of reads that missed at least k newer writes (*k-staleness*).
     pub missed: Vec<u64>,
-    /// Reads by the time since the newest write was acknowledged, shortest first. Only those whose
-    /// newest write had no other beside it: else a read that missed it may have seen a newer one.
+    /// Histogram of reads by the time since the newest write was acknowledged, shortest first. A
+    /// read is left out if that write was concurrent with another, which may be newer.
     pub visibility: Vec<Visibility>,
 }
 
-/// Reads that began at about the same time after a write was acknowledged.
+/// A histogram bucket of reads that began a similar time after a write was acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Visibility {
-    /// They began this much later, in nanoseconds, or more.
+    /// Lower bound of the time from the acknowledgement to the read's invocation.
     pub from_ns: u64,
-    /// How many there were.
+    /// Number of reads in the bucket.
     pub reads: u64,
-    /// How many of them missed the write.
+    /// Number of reads in the bucket that missed the write.
     pub stale: u64,
 }
 
-/// Where the ranges of [`StaleReads::visibility`] begin.
+/// Lower bounds of the buckets of [`StaleReads::visibility`].
 const EDGES_NS: [u64; 14] = [
     0,
     100_000,
@@ -52,7 +52,7 @@ const EDGES_NS: [u64; 14] = [
     1_000_000_000,
 ];
 
-/// Largest k that is counted apart; reads that missed more count as missing this many.
+/// Cap on the number of missed writes that is counted for one read.
 const MISSED_MAX: usize = 100;
 
 /// Counts the stale reads of all registers.
@@ -80,7 +80,7 @@ pub fn stale_reads(registers: &Registers<'_>) -> StaleReads {
     }
 }
 
-/// The stale ones among reads in the order of their begins.
+/// Returns the stale reads among `reads`, which are sorted by invocation, and fills `visibility`.
 fn stale(
     register: &Register,
     reads: &[&Read],
@@ -109,10 +109,10 @@ fn stale(
     stale
 }
 
-/// The begins of writes that no other write was concurrent with, in order.
+/// Returns the sorted invocation times of the writes that overlap no other write.
 fn alone(register: &Register) -> Vec<i64> {
     let writes = register.values.iter().skip(1).filter(|value| value.happened());
-    // Nobody knows when one of unknown outcome ended, only when its value was there.
+    // An indeterminate write has no completion time, so use the time when its value was first read.
     let end = |value: &Value| match value.acknowledged_ns {
         NEVER => value.known_ns,
         acknowledged_ns => acknowledged_ns,
@@ -131,17 +131,17 @@ fn alone(register: &Register) -> Vec<i64> {
     alone
 }
 
-/// Acknowledged writes by the time of their acknowledgement.
+/// Returns the acknowledged writes, sorted by acknowledgement time.
 fn acknowledged(register: &Register) -> Vec<Value> {
-    // The initial value was not written by anybody.
+    // Skip the initial value, which has no write.
     let writes = register.values.iter().skip(1).filter(|it| it.acknowledged_ns != NEVER);
     let mut writes: Vec<Value> = writes.copied().collect();
     writes.light_sort_by_key(|write| write.acknowledged_ns);
     writes
 }
 
-/// For each stale read, in the order of their begins: the newer writes that were acknowledged before
-/// it began. One sweep over time, with the begins of all that was acknowledged in a Fenwick tree.
+/// Returns, for each stale read, how many newer writes were acknowledged before its invocation.
+/// Sweeps over time once, with the invocation times of acknowledged writes in a Fenwick tree.
 fn missed(register: &Register, acknowledged: &[Value], stale: &[Read]) -> Vec<usize> {
     if stale.is_empty() {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! The registers of a history: each value with its write and what is known of its reads.
+//! Splits a history into per-key registers and matches each read with the write that it observed.
 
 use rustc_hash::FxHashMap;
 
@@ -7,12 +7,12 @@ use crate::history::operation::{Function, Outcome};
 use crate::history::values::ValueId;
 use crate::linearizability::{Meaning, Place};
 
-/// Before everything that happened.
+/// Sentinel time that precedes every event.
 pub(super) const ALWAYS: i64 = i64::MIN;
-/// After everything that happened.
+/// Sentinel time that follows every event.
 pub(super) const NEVER: i64 = i64::MAX;
 
-/// The registers of a history whose written values are all different.
+/// The per-key registers of a history, for keys whose written values are unique.
 #[derive(Debug)]
 pub struct Registers<'a> {
     pub(super) history: &'a History,
@@ -20,41 +20,41 @@ pub struct Registers<'a> {
     left_out: u64,
 }
 
-/// One register.
+/// The writes and reads of one key.
 #[derive(Debug, Default)]
 pub(super) struct Register {
-    /// What was written, the initial value first.
+    /// The written values, preceded by the initial value.
     pub(super) values: Vec<Value>,
-    /// Successful reads of those values, in the order of the history.
+    /// Successful reads of written values, in history order.
     pub(super) reads: Vec<Read>,
-    /// Reads of what was not written, or not yet.
+    /// Reads of a value that was never written, or whose write was invoked after the read returned.
     pub(super) impossible: Vec<Place>,
 }
 
-/// A value, by its write and the two reads that say most.
+/// A register value with the times of its write, its first observation and its last read.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Value {
     pub(super) write: Place,
     pub(super) begun_ns: i64,
-    /// When the write was acknowledged.
+    /// Completion time of the write, or `TIME_MAX` if it was not acknowledged.
     pub(super) acknowledged_ns: i64,
-    /// When the value was certainly there: its write or a read of it had returned.
+    /// Earliest completion of the write or of a read of this value.
     pub(super) known_ns: i64,
     pub(super) known_by: Place,
-    /// When the last read of it began.
+    /// Latest invocation of a read of this value.
     pub(super) last_read_ns: i64,
     pub(super) last_read: Place,
 }
 
-/// A read that saw a value.
+/// A read that observed a written value or the initial value.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Read {
     pub(super) place: u32,
-    /// Place of what it saw in [`Register::values`].
+    /// Index of the observed value in [`KeyRegister::values`].
     pub(super) value: u32,
     pub(super) invoked_ns: i64,
     pub(super) returned_ns: i64,
-    /// Whether it is a read, and not a compare-and-set that tells what it found.
+    /// True for a read operation, false for the read part of a compare-and-set.
     pub(super) is_plain: bool,
 }
 
@@ -71,7 +71,7 @@ impl Value {
         }
     }
 
-    /// Whether its write certainly happened.
+    /// Returns whether the write certainly took effect.
     pub(super) fn happened(&self) -> bool {
         self.known_ns != NEVER
     }
@@ -88,7 +88,7 @@ impl Value {
 }
 
 impl<'a> Registers<'a> {
-    /// Joins the reads of a history with the writes that they saw.
+    /// Groups the operations of `history` by key and matches each read with its write.
     pub fn of(history: &'a History) -> Registers<'a> {
         let mut places = vec![Vec::new(); history.keys.len() + 1];
         for (place, operation) in (0..).zip(&history.operations) {
@@ -105,13 +105,14 @@ impl<'a> Registers<'a> {
         registers
     }
 
-    /// Operations on keys of which nothing can be said: a value was written twice, or the object is
-    /// not a register.
+    /// Returns the number of operations on keys that cannot be analysed, because a value was
+    /// written twice or the object is not a register.
     pub fn left_out(&self) -> u64 {
         self.left_out
     }
 
-    /// Reads of values that nobody had written by then.
+    /// Returns the number of reads of a value whose write had not been invoked when the read
+    /// returned.
     pub fn impossible_reads(&self) -> u64 {
         self.keys.iter().map(|register| register.impossible.len() as u64).sum()
     }
@@ -121,7 +122,7 @@ struct Builder<'a> {
     history: &'a History,
     clock_error_ns: i64,
     register: Register,
-    /// Places of the values in the register.
+    /// Index of each value in `register.values`.
     by_value: FxHashMap<ValueId, u32>,
 }
 
@@ -136,7 +137,8 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// `None` if reads cannot name their writes.
+    /// Builds the register from the operations at `indices`. Returns `None` if a value is written
+    /// twice or an operation is not a register operation.
     fn build(mut self, places: &[u32]) -> Option<Register> {
         for &place in places {
             let meaning = self.meaning(place);
@@ -153,8 +155,8 @@ impl<'a> Builder<'a> {
                 }
             }
         }
-        // A compare-and-set of unknown outcome found its value only if it happened, which the reads
-        // of what it wrote tell.
+        // An indeterminate compare-and-set counts as a read only if it took effect, which a read of
+        // its new value proves.
         let is_certain =
             |place: &&u32| self.history.operations[**place as usize].outcome != Outcome::Unknown;
         let (certain, unknown): (Vec<u32>, Vec<u32>) =
@@ -197,7 +199,7 @@ impl<'a> Builder<'a> {
     }
 }
 
-/// A time strictly between the two ends.
+/// Converts a time to `i64`, clamped below the sentinel `TIME_MAX`.
 fn finite(time_ns: u64) -> i64 {
     i64::try_from(time_ns).unwrap_or(NEVER).min(NEVER - 1)
 }

@@ -1,18 +1,18 @@
-//! Session guarantees: what each client may expect of a store, whatever the others do.
+//! Counts violations of the four session guarantees, as far as clients can observe them.
 //!
-//! Source: Terry et al., "Session Guarantees for Weakly Consistent Replicated Data", PDIS 1994, as
-//! clients can observe them. All are counted by reads, each key alone. A read that saw `a` breaks
+//! Source: Terry et al., "Session Guarantees for Weakly Consistent Replicated Data", PDIS 1994.
+//! Violations are counted per read, and each key is checked separately. A read that observed `a`
+//! violates
 //!
-//! - *read your writes* if its client had written something newer than `a`,
-//! - *monotonic reads* if its client had seen something newer,
-//! - *monotonic writes* if its client had seen something newer by the client that wrote `a`,
-//! - *writes follow reads* if its client had seen something whose writer had read `a` before.
+//! - *read your writes* if its client had written a value newer than `a`,
+//! - *monotonic reads* if its client had read a newer value,
+//! - *monotonic writes* if its client had read a newer value from the writer of `a`,
+//! - *writes follow reads* if its client had read a value whose writer had read `a` earlier.
 //!
-//! `a` is older than `b` if the write of `a` or a read of it had returned before the write of `b`
-//! began. A write of unknown outcome may take effect late, so it is nobody's expectation until
-//! somebody has seen it.
+//! `a` is older than `b` if the write of `a`, or a read of it, completed before the write of `b`
+//! was invoked. An indeterminate write may take effect late, so it is ignored until it is read.
 //!
-//! A client is not a process of the history: after an unknown outcome it goes on as another one.
+//! A client can span several processes: it gets a new process id after an indeterminate outcome.
 
 use std::cell::OnceCell;
 
@@ -24,22 +24,23 @@ use crate::history::History;
 use crate::history::operation::Function;
 use crate::sorting::LightSort as _;
 
-/// Reads that broke a guarantee.
+/// Number of reads that violated each session guarantee.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct SessionBreaches {
-    /// Reads that missed what their client had written.
+    /// Reads that missed an earlier write of the same client.
     pub read_your_writes: u64,
-    /// Reads that went back behind what their client had seen.
+    /// Reads that returned an older value than the same client had already read.
     pub monotonic_reads: u64,
     /// Reads that saw the writes of one client in the wrong order.
     pub monotonic_writes: u64,
-    /// Reads that saw an answer before what it answers.
+    /// Reads of a value after the client had seen a write that causally follows that value.
     pub writes_follow_reads: u64,
 }
 
-/// The client behind a process. Our own histories say how many seats there are, and a client goes on
-/// as process + seats; elsewhere each process is a client.
+/// Returns a function that maps a process id to its client. In Squall's histories the header's
+/// `seats` is the number of clients, and a client's next process id is process + `seats`. In other
+/// histories each process is a client.
 pub fn client_of(history: &History) -> impl Fn(u64) -> u64 {
     let header = history.header.as_ref();
     let seats = header.and_then(|header| header.extra.get("seats")).and_then(Json::as_u64);
@@ -47,7 +48,7 @@ pub fn client_of(history: &History) -> impl Fn(u64) -> u64 {
     move |process| seats.map_or(process, |seats| process % seats)
 }
 
-/// Counts the breaches of all registers; `client_of` names the client behind a process.
+/// Counts the violations in all registers. `client_of` maps a process id to its client.
 pub fn session_breaches(
     registers: &Registers<'_>,
     client_of: impl Fn(u64) -> u64,
@@ -59,7 +60,7 @@ pub fn session_breaches(
             register.values.iter().map(|value| value.write.operation().map(&client)).collect();
         let mut steps = steps(registers.history, register, &client, &writers);
         steps.light_sort_by_key(|step| (step.client, step.time_ns, step.is_learned));
-        // Who read what first is needed only once somebody saw values in the wrong order.
+        // Computed lazily: only a session that violates monotonic reads needs the first reads.
         let readers = OnceCell::new();
         for session in steps.chunk_by(|one, other| one.client == other.client) {
             let session = Session { register, writers: &writers, steps: session };
@@ -69,13 +70,12 @@ pub fn session_breaches(
     breaches
 }
 
-/// A moment in a session.
+/// A read invocation, read completion or write acknowledgement in a client's session.
 struct Step {
     client: u64,
     time_ns: i64,
-    /// Whether the client knows the value from now on; else it asks and is told this value.
+    /// True for a completion, after which the client knows `value`; false for a read's invocation.
     is_learned: bool,
-    /// Whether it wrote the value itself.
     is_own: bool,
     value: u32,
 }
@@ -106,7 +106,7 @@ fn steps(
     steps
 }
 
-/// For each value and client the end of the first read that saw it.
+/// For each value, the completion time of each client's first read of it.
 type FirstReads = FxHashMap<u32, Vec<(u64, i64)>>;
 
 fn first_reads(register: &Register, client: &impl Fn(usize) -> u64) -> FirstReads {
@@ -122,7 +122,7 @@ fn first_reads(register: &Register, client: &impl Fn(usize) -> u64) -> FirstRead
     by_value
 }
 
-/// What one client did with one register, in order.
+/// One client's events on one register, in time order.
 struct Session<'a> {
     register: &'a Register,
     writers: &'a [Option<u64>],
@@ -145,14 +145,14 @@ impl Session<'_> {
             breaches.monotonic_reads += u64::from(is_older(seen));
             went_back |= is_older(seen);
         }
-        // The other two ask for more, so that only such a session can break them.
+        // The other two guarantees can only be violated in a session that violates monotonic reads.
         if went_back {
             self.count_by_writer(breaches, readers());
         }
     }
 
     fn count_by_writer(&self, breaches: &mut SessionBreaches, readers: &FirstReads) {
-        // For each writer the begin of its newest write that was seen.
+        // For each writer, the invocation time of its newest write that this client has read.
         let mut seen: FxHashMap<u64, i64> = FxHashMap::default();
         for step in self.steps.iter().filter(|step| !step.is_own) {
             let value: &Value = &self.register.values[step.value as usize];

@@ -1,4 +1,5 @@
-//! Every figure against its definition, tried on all orders or all pairs of small random histories.
+//! Compares each staleness metric with its definition, evaluated by brute force on small random
+//! histories.
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -9,7 +10,7 @@ use crate::history::History;
 use crate::history::operation::{Function, Operation};
 use crate::history::testing::{of_notation, of_operations, operation, rounds};
 
-/// An operation of the oracle: a write of `value`, or a read that saw it. 0 stands before any write.
+/// A read or write of `value` for the brute-force oracle. The initial value is 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Step {
     writes: bool,
@@ -20,7 +21,7 @@ struct Step {
     end: i64,
 }
 
-/// Some clients, each with one operation after another; reads see any value, new ones more often.
+/// Generates operations of sequential clients. Each read returns a random written value or 0.
 fn draw(chance: &mut ChaCha8Rng, count: usize, clients: u64) -> Vec<Step> {
     let mut free = vec![0; clients as usize];
     let mut steps = Vec::new();
@@ -55,12 +56,12 @@ fn history(steps: &[Step]) -> History {
     of_operations((0..).zip(steps).map(operation).collect())
 }
 
-/// How the times of the oracle are read.
+/// Relaxation of the real-time order, as in Δ-atomicity and Γ-atomicity.
 #[derive(Clone, Copy, Default)]
 struct Leeway {
-    /// Reads begin earlier.
+    /// Amount by which the invocation of each read is moved earlier.
     delta: i64,
-    /// All intervals are longer, by this much together.
+    /// Total amount by which every operation's interval is widened.
     gamma: i64,
 }
 
@@ -71,7 +72,7 @@ impl Leeway {
     }
 }
 
-/// Whether some order of all operations has each read see one of the last `k` values.
+/// Returns whether the operations can be ordered so that each read sees one of the last `k` writes.
 fn is_atomic(steps: &[Step], k: usize, leeway: Leeway) -> bool {
     fn place(left: &[Step], written: &mut Vec<i64>, k: usize, leeway: Leeway) -> bool {
         if left.iter().all(|step| step.end == NEVER) {
@@ -96,7 +97,8 @@ fn is_atomic(steps: &[Step], k: usize, leeway: Leeway) -> bool {
     place(steps, &mut vec![0], k, leeway)
 }
 
-/// Earliest moment at which a value was certainly there; a read before its write says nothing.
+/// Returns the earliest time by which `value` was certainly written. Ignores reads that completed
+/// before the write was invoked.
 fn known(steps: &[Step], value: i64) -> i64 {
     let Some(write) = write_of(steps, value) else { return ALWAYS };
     let ends = steps.iter().filter(|step| step.value == value).map(|step| step.end);
@@ -146,7 +148,7 @@ fn the_gaps_are_the_smallest_leeway_that_makes_it_linearizable() {
             continue;
         }
         let found = gaps(&registers);
-        // Nobody saw it, and something older was read after it had been acknowledged.
+        // A write is lost if it was never read and an older value was read after its completion.
         let is_lost = |write: &Step| {
             let is_read = steps.iter().any(|it| !it.writes && it.value == write.value);
             let older = |it: &&Step| !it.writes && it.begin > write.end;
@@ -191,7 +193,8 @@ fn stale_reads_are_those_of_the_definition() {
         let expected: Vec<u64> = (1..).map(at_least).take_while(|reads| *reads > 0).collect();
         assert_eq!(found.all, all_missed.len() as u64);
         assert_eq!((found.stale, &found.missed), (at_least(1), &expected), "{steps:#?}");
-        // Of the curve: the newest write that had ended must have been alone.
+        // The visibility curve counts a read only if the latest completed write overlaps no other
+        // write.
         let is_after_lone_write = |read: &&Step| {
             let newest = steps.iter().filter(|it| it.writes && it.end < read.begin);
             newest.max_by_key(|it| it.begin).is_some_and(|newest| {

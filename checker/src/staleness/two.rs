@@ -1,27 +1,28 @@
-//! Whether each read of a register can return one of the last two values.
+//! Checks 2-atomicity: whether every read of a register returns one of the last two values.
 //!
 //! Source: Golab, Hurwitz and Li, "On the k-Atomicity-Verification Problem", ICDCS 2013 (the
 //! algorithm with limited backtracking).
 //!
-//! **The question.** Writes must be put in an order such that
+//! **Problem.** A write is *known* once it, or a read of its value, has completed. Find an order of
+//! the writes such that
 //!
-//! - u stands before v if u was known before v began, and
-//! - if u was known before a read of x began, u stands at most one place after x.
+//! - u precedes v if u was known before v was invoked, and
+//! - if u was known before a read of x was invoked, u is at most one position after x.
 //!
-//! **The search.** The order is built from its end. The last write v must have been known no earlier
-//! than any other began. Reads that began after v was known can only have seen v or the write
-//! before it: if they saw none but v, all that is left is a question of its own; if they saw one
-//! other, that one must stand next; if they saw two, v is the wrong one. So each choice leads along
-//! a forced path, until the rest is free again or the path is wrong. Once the rest is free, no other
-//! choice needs to be tried: leaving writes out never makes an order impossible.
+//! **Search.** The order is built backwards. The last write v must not be known before any other
+//! write is invoked. Reads invoked after v was known can only observe v or its predecessor. If they
+//! observe only v, the remaining writes are an independent subproblem. If they observe one other
+//! write, it is forced to be the predecessor. If they observe two, v cannot be last. So each choice
+//! starts a forced chain that ends in an independent subproblem or a conflict. The first case needs
+//! no backtracking, because removing writes never makes an order impossible.
 //!
-//! The paths of all choices are followed in turn, each twice as far as before, so that a long wrong
-//! one costs no more than the right one times the number of choices, which are concurrent writes.
+//! All choices are tried in turn with a depth limit that doubles each round. The cost is therefore
+//! bounded by the length of the successful chain times the number of concurrent writes.
 
 use super::registers::{ALWAYS, Value};
 use crate::sorting::LightSort as _;
 
-/// A value as the search sees it.
+/// The times of a write and its reads that constrain the search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Block {
     pub(super) begun_ns: i64,
@@ -36,8 +37,8 @@ impl Block {
     }
 }
 
-/// `None` if there is such an order; else what could not be put in order, a part of all that is
-/// itself impossible.
+/// Returns the indices of a subset of writes that has no 2-atomic order, or `None` if all writes
+/// can be ordered.
 pub(super) fn impossible_part(blocks: &[Block]) -> Option<Vec<usize>> {
     let mut rest = Rest::of(blocks);
     while !rest.known.is_empty() {
@@ -48,21 +49,21 @@ pub(super) fn impossible_part(blocks: &[Block]) -> Option<Vec<usize>> {
     None
 }
 
-/// How a path of forced writes ended.
+/// The result of following a chain of forced writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Path {
-    /// What is left is free.
+    /// The remaining writes form an independent subproblem.
     Free,
-    /// No order ends like this.
+    /// No valid order ends with this chain.
     Wrong,
-    /// It goes on.
+    /// The chain is longer than the depth limit.
     Long,
 }
 
-/// What has no place yet.
+/// The writes that the search has not placed in the order yet.
 struct Rest<'a> {
     blocks: &'a [Block],
-    /// The same blocks, each list with the latest first.
+    /// This list and the next two hold the same writes, each sorted by one time, latest first.
     begun: Linked,
     known: Linked,
     last_read: Linked,
@@ -83,13 +84,14 @@ impl<'a> Rest<'a> {
         }
     }
 
-    /// Takes away some writes that can stand at the end, such that the rest is free.
+    /// Removes a valid suffix of the order that leaves an independent subproblem. Returns false if
+    /// there is no such suffix.
     fn take_last(&mut self) -> bool {
         let latest_begin_ns =
             self.begun.iter().next().map_or(ALWAYS, |it| self.blocks[it].begun_ns);
         let can_be_last = |place: &usize| self.blocks[*place].known_ns >= latest_begin_ns;
         let mut steps = 1;
-        // Nearly always the first choice is free at once.
+        // Fast path: the first choice nearly always succeeds at depth 1.
         let first = self.known.iter().next().filter(can_be_last);
         if first.is_some_and(|first| self.follow(first, steps) == Path::Free) {
             return true;
@@ -110,7 +112,8 @@ impl<'a> Rest<'a> {
         false
     }
 
-    /// Follows the path that begins with `last`; what it took is put back unless the rest is free.
+    /// Removes the chain of forced writes that starts at `last`, and restores it unless the outcome
+    /// is `Independent`.
     fn follow(&mut self, last: usize, steps: usize) -> Path {
         let mut taken = Vec::new();
         let mut next = last;
@@ -152,10 +155,10 @@ impl<'a> Rest<'a> {
     }
 }
 
-/// A list from which places are taken and put back in the opposite order, each in constant time
-/// (Knuth's "dancing links").
+/// A doubly linked list of indices with constant-time removal and undo in reverse order (Knuth's
+/// "dancing links").
 struct Linked {
-    /// For each place the next one; the last entry is the head.
+    /// The successor of each index. The last element is the list head.
     next: Vec<usize>,
     previous: Vec<usize>,
 }

@@ -1,15 +1,15 @@
-//! K9: is a put's version above all versions of its key that were acknowledged before it began?
+//! Rule K9: a put's version exceeds every version of its key that was acknowledged before it began.
 //!
-//! A coordinator asks a majority for their versions after the request came, and W replicas held an
-//! acknowledged version before its answer left. If W and a majority share a node, that node tells
-//! it. Versions made of clocks do not promise this, nor a coordinator's own count, nor a store that
-//! forgets tombstones by their age.
+//! A coordinator queries a majority for versions after the request arrives, and W replicas held
+//! each acknowledged version before its response was sent. If W and a majority intersect, the
+//! common node reports that version. The rule does not apply to clock-based versions,
+//! per-coordinator counters, or stores that expire tombstones by age.
 //!
-//! **Why time may be asked here.** No message need lie between an answer and the next request. All
-//! nodes read one host's CLOCK_MONOTONIC: an answer is stamped when its acknowledgements are there,
-//! a put's begin when its request is, before any replica is asked. A replica that held a version
-//! before its coordinator made it shows that clocks differ; then nothing is said. Traces without a
-//! put's begin are not asked.
+//! **Why comparing clocks is sound.** No message need link a response to the next request, so
+//! Lamport order is not enough. All nodes read the same host's CLOCK_MONOTONIC. A response is
+//! timestamped once its acknowledgements have arrived, and a put's start before any replica is
+//! queried. The rule is skipped if a replica held a version before its coordinator created it,
+//! which proves clock skew, and for puts without a recorded start time.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use super::event::{Function, Name, Outcome, Settings, Version, What};
 use super::scene::{Scene, Sight};
 use crate::sorting::LightSort as _;
 
-/// The largest version that was acknowledged by a moment.
+/// A time, the highest version acknowledged up to that time, and the acknowledging event.
 type Newest<'a> = (u64, &'a Version, Sight<'a>);
 
 pub(super) fn check<'a>(scene: &'a Scene<'a>) -> Breaches<'a> {
@@ -51,12 +51,12 @@ pub(super) fn check<'a>(scene: &'a Scene<'a>) -> Breaches<'a> {
     breaches
 }
 
-/// Whether a version is above what a majority shows, and the majority meets every acknowledged one.
+/// Returns whether new versions exceed those on a majority that intersects every write quorum.
 fn is_promised(settings: &Settings) -> bool {
     settings.counts_on && settings.w.saturating_add(settings.n / 2 + 1) > settings.n
 }
 
-/// Of each key the puts answered ok, by time; each with the largest version up to there.
+/// Returns each key's successful puts in time order, with the running maximum of their versions.
 fn acknowledged<'a>(scene: &Scene<'a>) -> BTreeMap<&'a Name, Vec<Newest<'a>>> {
     let mut puts: BTreeMap<&Name, Vec<Newest<'a>>> = BTreeMap::new();
     for sight in scene.sights().filter(|sight| is_promised(sight.settings())) {
@@ -79,9 +79,9 @@ fn acknowledged<'a>(scene: &Scene<'a>) -> BTreeMap<&'a Name, Vec<Newest<'a>>> {
     puts
 }
 
-/// Whether no replica held a version before it was made.
+/// Returns false if, by the clocks, a replica held a version before it was created.
 fn do_clocks_agree(scene: &Scene<'_>) -> bool {
-    // Never iterated: its order is nobody's.
+    // Never iterated, so the hash order cannot affect the result.
     let mut made_ns: FxHashMap<(&Name, &Version), u64> = FxHashMap::default();
     for sight in scene.sights() {
         if let What::Assign { key, version, .. } = &sight.event.what {

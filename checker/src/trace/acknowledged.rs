@@ -1,9 +1,8 @@
-//! K1: is a put that was answered ok durable on W home replicas?
+//! Rule K1: an acknowledged put is durable on W home replicas.
 //!
-//! A replica that holds something newer acknowledges a write without taking it (max-merge), so
-//! "this version or a newer one" is what an acknowledgement says, and what is asked for here.
-//! Traces do not name the home replicas of a key, but there are N: a key that more than N nodes
-//! hold is held by a node that is none.
+//! Replicas merge by maximum, so one that holds a newer version acknowledges a write without
+//! storing it. The rule therefore accepts the written version or a newer one. Traces do not list a
+//! key's N home replicas, but if more than N nodes hold a key, one of them is not a home replica.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,8 +50,7 @@ fn check_put<'a>(
     }
 }
 
-/// The members among the acknowledging replicas that held this version or a newer one when the
-/// operation was answered, each once.
+/// Returns the acknowledging members that durably held `version`, or a newer one, at `response`.
 pub(super) fn durable_acks<'a>(
     scene: &Scene<'_>,
     at: Sight<'a>,
@@ -66,7 +64,7 @@ pub(super) fn durable_acks<'a>(
     done.acks.iter().filter(|node| is_backed(node)).collect()
 }
 
-/// The answer, and of each replica without cover what its trace has instead.
+/// Returns evidence lines for the response and for each acknowledgement that was not durable.
 pub(super) fn unbacked(
     scene: &Scene<'_>,
     at: Sight<'_>,
@@ -92,7 +90,7 @@ pub(super) fn unbacked(
     lines
 }
 
-/// At most N nodes hold a key. Replicas of a fixed membership never move.
+/// Checks that at most N nodes hold each key. Membership is fixed, so replicas never move.
 fn check_homes<'a>(scene: &'a Scene<'a>, breaches: &mut Breaches<'a>) {
     let n = scene
         .traces()
@@ -104,7 +102,7 @@ fn check_homes<'a>(scene: &'a Scene<'a>, breaches: &mut Breaches<'a>) {
     for sight in scene.sights() {
         let What::Put { key, .. } = &sight.event.what else { continue };
         let holders = holders.entry(key).or_default();
-        // Traces come node by node, so a node that is known is the last one.
+        // Events are grouped by node, so only the last holder can be a duplicate.
         if holders.last().is_none_or(|last| last.trace.node != sight.trace.node) {
             holders.push(sight);
         }

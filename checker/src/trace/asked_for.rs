@@ -1,10 +1,9 @@
-//! K10: did a client ask for what a replica holds?
+//! Rule K10: every version on a replica was created for a client's write.
 //!
-//! A version is made when a coordinator takes a write from a client, and the coordinator says so
-//! before any replica hears of it. It numbers its versions, so a number that it passed over without
-//! a word for this key belongs to nobody's write. Nothing is concluded from what comes after the
-//! last version that a life told of: its trace may lack its tail. And what a coordinator found in
-//! its own log it had made, whatever became of the line.
+//! A coordinator traces each version that it assigns before any replica receives it. Versions carry
+//! sequence numbers, so a number that was passed without an `assign` event for the key belongs to
+//! no write. Numbers above an incarnation's last traced one are not checked, because the trace may
+//! be truncated. A version that a coordinator replays from its own log counts as assigned.
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
@@ -14,7 +13,7 @@ use super::scene::{Scene, Sight};
 
 pub(super) fn check<'a>(scene: &'a Scene<'a>) -> Breaches<'a> {
     let mut breaches = Breaches::default();
-    // Never iterated: their order is nobody's.
+    // Never iterated, so the hash order cannot affect the result.
     let mut made: FxHashSet<(&Name, &Version)> = FxHashSet::default();
     let mut last: FxHashMap<(&Name, u64), u64> = FxHashMap::default();
     for sight in scene.sights() {

@@ -1,12 +1,12 @@
-//! The breaches of one rule: the first in time is told, the others are counted.
+//! Collects the violations of one quorum rule. The earliest is described, and the rest are counted.
 
 use super::scene::Sight;
 use super::{CONVERGENCE, Promise, Violation, repeat_count_line};
 
-/// One sentence, and the evidence.
+/// A violation's message and evidence lines.
 type Told = (String, Vec<String>);
 
-/// Gathers what one rule finds.
+/// Collector for the violations of one quorum rule.
 #[derive(Default)]
 pub(super) struct Breaches<'a> {
     first: Option<First<'a>>,
@@ -19,8 +19,8 @@ struct First<'a> {
 }
 
 impl<'a> Breaches<'a> {
-    /// A breach that was certain with this event. `tell` may take its time: it is asked at the end,
-    /// and of one breach only.
+    /// Records a violation that the event `at` proves. `describe` may be slow: it runs at the end,
+    /// and only for the earliest violation.
     pub(super) fn add(&mut self, at: Sight<'_>, tell: impl FnOnce() -> Told + 'a) {
         self.n_all += 1;
         let mono_ns = at.event.mono_ns;
@@ -30,7 +30,7 @@ impl<'a> Breaches<'a> {
         }
     }
 
-    /// The rule's word, if it was broken.
+    /// Returns the earliest violation, reported under `rule`, or `None` if the rule held.
     pub(super) fn violation(self, rule: &'static str) -> Option<Violation> {
         let (message, mut evidence) = (self.first?.tell)();
         evidence.extend(repeat_count_line(self.n_all));

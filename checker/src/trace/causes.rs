@@ -1,10 +1,8 @@
-//! K2 for version vectors, at the coordinator: does a write count everything that the writes it
-//! counts had seen?
+//! Rule K2 for version vectors: a write's vector covers the vectors of all writes that it includes.
 //!
-//! "Happened before" is transitive (Lamport 1978): a write that has seen another one has seen what
-//! that one had seen. A vector that leaves such a write out, because somebody pruned it, makes
-//! values that were replaced look concurrent again (basho/riak_core#613). That a replica then keeps
-//! both is right by the vectors, so this has to be asked where the vector is made.
+//! Happened-before is transitive (Lamport 1978). A pruned vector breaks this and makes overwritten
+//! values look concurrent again (basho/riak_core#613). A replica that then keeps both values is
+//! correct according to the vectors, so the rule is checked at the coordinator that creates them.
 
 use rustc_hash::FxHashMap;
 
@@ -12,12 +10,12 @@ use super::breaches::Breaches;
 use super::event::{Name, Vector, What, covers};
 use super::scene::{Scene, Sight};
 
-/// A write of a key: node, incarnation and sequence of its version.
+/// Identifies a write by its key and by the node, incarnation and sequence number of its version.
 type Write<'a> = (&'a Name, &'a Name, u64, u64);
 
 pub(super) fn check<'a>(scene: &'a Scene<'a>, breaches: &mut Breaches<'a>) {
     let made = || scene.sights().filter_map(|sight| Some((sight, assigned(sight)?)));
-    // Never iterated: its order is nobody's.
+    // Never iterated, so the hash order cannot affect the result.
     let known: FxHashMap<Write<'a>, (Sight<'a>, &'a Vector)> =
         made().map(|(sight, (write, vector))| (write, (sight, vector))).collect();
     for (sight, (write, vector)) in made() {

@@ -1,9 +1,10 @@
-//! K7: some time after the last heal, do all home replicas hold the same version of each key?
+//! Rule K7: some time after the last heal, all home replicas hold the same version of each key.
 //!
-//! Only a store that repairs on its own promises it: a `start` with `anti_entropy_ms`, the longest
-//! time between two exchanges of a pair of replicas. Asked are keys that nobody wrote in the last
-//! [`ROUNDS`] such times, of a quiet time at least as long. Traces do not name a key's home
-//! replicas, so those count that ever held it; that they are N is K1's question.
+//! The rule applies only to stores with anti-entropy, whose `start` event has `anti_entropy_ms`:
+//! the longest interval between two exchanges of a pair of replicas. It needs a fault-free period
+//! of at least [`ROUNDS`] intervals, and checks the keys that were not written in that time. Traces
+//! do not list home replicas, so every node that ever held the key counts; K1 checks that there are
+//! at most N.
 
 use std::collections::BTreeMap;
 
@@ -12,11 +13,11 @@ use super::breaches::Breaches;
 use super::event::{Name, Version, What};
 use super::scene::{Scene, Sight};
 
-/// An exchange meets one peer, and what it brings may be what the next one passes on: N is at most
-/// five or so.
+/// Anti-entropy rounds allowed for convergence. An update may need one round per hop, and N is at
+/// most about five.
 const ROUNDS: u64 = 8;
 
-/// And some time for a machine that is busy.
+/// Extra time allowed for convergence on a loaded machine.
 const GRACE_NS: u64 = 2_000_000_000;
 
 const NS_PER_MS: u64 = 1_000_000;
@@ -51,7 +52,7 @@ pub(super) fn check<'a>(scene: &'a Scene<'a>, conditions: &Conditions) -> Breach
     breaches
 }
 
-/// What a replica holds of a key at the end, and since when.
+/// The newest version of a key on one replica, and the event that first stored it.
 #[derive(Clone, Copy)]
 struct Held<'a> {
     newest: &'a Version,
@@ -73,9 +74,9 @@ fn holders<'a>(scene: &'a Scene<'a>) -> BTreeMap<&'a Name, BTreeMap<&'a Name, He
     holders
 }
 
-/// Until when the last write of a key must have been told of, so that there was time to repair.
-/// `None` if nobody promised, if a node was down or its trace is not whole, or if the time was too
-/// short.
+/// Returns the latest time at which a write still has enough time to converge. Returns `None` if a
+/// node has no anti-entropy, was down or has an incomplete trace, or if the fault-free period is
+/// too short.
 fn quiet_from(scene: &Scene<'_>, conditions: &Conditions) -> Option<u64> {
     let calm = conditions.calm.as_ref().filter(|_| conditions.settled)?;
     let mut longest_ms = 0;

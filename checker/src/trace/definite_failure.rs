@@ -1,5 +1,4 @@
-//! K6: did a put that was answered `failed`, which means that it certainly did not happen, leave
-//! its value nowhere?
+//! Rule K6: a put that was reported as `failed` (a definite failure) is stored on no replica.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +32,7 @@ pub(super) fn check<'a>(scene: &'a Scene<'a>) -> Breaches<'a> {
     breaches
 }
 
-/// The versions of failed puts with the answers. Never iterated: its order is nobody's.
+/// Maps the version of each failed put to its response event. Callers must not rely on the order.
 fn failed_versions<'a>(scene: &Scene<'a>) -> FxHashMap<(&'a Name, &'a Version), Sight<'a>> {
     let mut failed = FxHashMap::default();
     for trace in scene.traces() {

@@ -1,15 +1,14 @@
-//! What can be wrong with a node's trace, and where.
+//! Errors from reading a node's trace.
 
 use std::fmt;
 use std::io;
 
-/// A trace that cannot be read past one line: the place and the reason. What stands before it is
-/// still judged.
+/// The first unreadable line of a trace. The events before it are still checked.
 #[derive(Debug, thiserror::Error)]
 pub struct TraceError {
-    /// The line, counted from 1.
+    /// The 1-based line number.
     pub line: u64,
-    /// What is wrong.
+    /// The reason why the line is unreadable.
     #[source]
     pub kind: TraceErrorKind,
 }
@@ -20,55 +19,55 @@ impl fmt::Display for TraceError {
     }
 }
 
-/// What is wrong with a line.
+/// The reason why a trace line is unreadable.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TraceErrorKind {
     /// The source could not be opened or read.
     #[error("{0}")]
     Io(#[from] io::Error),
-    /// A line past [`LINE_BYTES_MAX`](crate::history::read::LINE_BYTES_MAX), which is refused
-    /// before it is stored.
+    /// The line exceeds [`LINE_BYTES_MAX`](crate::history::read::LINE_BYTES_MAX) and is rejected
+    /// without being stored.
     #[error("the line is longer than {limit} bytes")]
     LineTooLong {
-        /// The bound.
+        /// The maximum line length in bytes.
         limit: usize,
     },
-    /// Not the JSON of an event.
+    /// The line is not valid JSON for a trace event.
     #[error("the line is not a valid trace event: {0}")]
     Json(String),
-    /// A line of another node.
+    /// The event belongs to another node's trace.
     #[error("the event belongs to another node, `{found}`")]
     OtherNode {
-        /// Whose it is.
+        /// The node named in the event.
         found: String,
     },
-    /// An operation that is not named `<node>/<incarnation>/<number>` after its coordinator.
+    /// The operation id is not `<node>/<incarnation>/<number>` for this node and incarnation.
     #[error("`{op}` is not an operation of this incarnation of the node")]
     OtherOperation {
-        /// The operation.
+        /// The rejected operation id.
         op: String,
     },
-    /// A life that does not begin with its first event, `start` or `raft_start`.
+    /// An incarnation does not begin with `start` or `raft_start`.
     #[error("incarnation {incarnation} does not begin with a `start` event")]
     NoStart {
-        /// The life.
+        /// The incarnation number on the line.
         incarnation: u64,
     },
-    /// A life that is not newer than the one before.
+    /// The incarnation number does not exceed the previous one.
     #[error("incarnations are out of sequence: {found} follows {before}")]
     OldIncarnation {
-        /// What the line says.
+        /// The incarnation number on the line.
         found: u64,
-        /// What came before.
+        /// The previous incarnation number.
         before: u64,
     },
-    /// Events are missing or doubled.
+    /// Sequence numbers are not consecutive, so events are missing or duplicated.
     #[error("event {found} follows event {before}; lines are missing or duplicated")]
     Gap {
-        /// The line's number.
+        /// The sequence number on the line.
         found: u64,
-        /// The number before.
+        /// The previous sequence number.
         before: u64,
     },
 }

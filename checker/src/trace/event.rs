@@ -1,32 +1,31 @@
-//! One event of a quorum node as the rules see it, whether a line told it or a value.
+//! The events of a quorum node's trace, either parsed from a file or passed in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-/// A key, a node's name or a value's short name; equal texts of one set of traces share their
-/// bytes.
+/// An interned key, node name or value id. Equal strings in one set of traces share an allocation.
 pub type Name = Arc<str>;
 
-/// A version of a key's value. The derived order is the store's own: counter, node by its name's
-/// bytes, incarnation, sequence.
+/// A version of a key's value. The derived order matches the store's: counter, node name
+/// (bytewise), incarnation, sequence.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Version {
-    /// Larger than those that its coordinator had seen.
+    /// Logical counter, above every counter that the coordinator had seen.
     pub counter: u64,
-    /// Its coordinator.
+    /// The coordinator that created the version.
     pub node: Name,
-    /// Which life of that.
+    /// The coordinator's incarnation.
     pub incarnation: u64,
-    /// Which version of that life.
+    /// Sequence number of the version within that incarnation.
     pub sequence: u64,
 }
 
-/// Which writes a write had seen, itself included: counts by node and incarnation. Empty where
-/// versions order all writes.
+/// A write's version vector, including the write itself: a count per node and incarnation. Empty if
+/// versions are totally ordered.
 pub type Vector = BTreeMap<(Name, u64), u64>;
 
-/// Whether the write with vector `a` is the one with `b`, or had seen it.
+/// Returns whether version vector `a` equals or dominates `b`.
 pub(super) fn covers(a: &Vector, b: &Vector) -> bool {
     b.iter().all(|(actor, count)| a.get(actor).is_some_and(|seen| seen >= count))
 }
@@ -37,168 +36,168 @@ impl fmt::Display for Version {
     }
 }
 
-/// One life of a node, from its `start` event on.
+/// One incarnation of a quorum node, from its `start` event until it exits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Life {
     pub(super) incarnation: u64,
     pub(super) settings: Settings,
 }
 
-/// What a node was started with, as far as rules depend on it.
+/// The start-up settings of a quorum node that the rules depend on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
     /// Replicas per key.
     pub n: u64,
-    /// Replies a get waits for.
+    /// Number of replies that a get waits for.
     pub r: u64,
-    /// Durable acknowledgements a put or a write-back waits for.
+    /// Number of durable acknowledgements that a put or a write-back waits for.
     pub w: u64,
-    /// Whether gets write back what they are about to return.
+    /// Whether a get writes its result back to the replicas before returning.
     pub write_back: bool,
-    /// The longest time between two exchanges of a pair of replicas, in milliseconds; `None` if
-    /// replicas are repaired by reads only.
+    /// The longest interval between anti-entropy exchanges of a pair of replicas; `None` if the
+    /// store only uses read repair.
     pub anti_entropy_ms: Option<u64>,
-    /// Whether a tombstone goes only once nothing that it replaced can come any more, and later
-    /// versions are larger than it.
+    /// Whether a tombstone is reaped only when no older version can still arrive, and later
+    /// versions always exceed it.
     pub reaps_safely: bool,
-    /// Whether a new version is above all that a majority of the replicas shows, whatever clocks
-    /// say and whatever was deleted.
+    /// Whether a new version exceeds all versions on a majority of the replicas, regardless of
+    /// clocks and deletions.
     pub counts_on: bool,
-    /// All members.
+    /// The names of all cluster members.
     pub members: BTreeSet<Name>,
 }
 
 impl Settings {
-    /// What [`Settings::reaps_safely`] is under a scheme of versions and a way to let tombstones go,
-    /// both by their words. Clocks that differ and counts of a coordinator's own may give smaller
-    /// versions even later.
+    /// Computes the field [`QuorumTraceSettings::reaps_safely`] from the names of the versioning
+    /// and reaping modes. Skewed clocks and per-coordinator counters can make later versions
+    /// smaller.
     pub fn reaps_safely(versions: &str, reaping: &str) -> bool {
         reaping == "safe" && is_counted(versions)
     }
 
-    /// What [`Settings::counts_on`] is, by the same words.
+    /// Computes the field [`QuorumTraceSettings::counts_on`] from the versioning and reaping modes.
     pub fn counts_on(versions: &str, reaping: &str) -> bool {
         is_counted(versions) && matches!(reaping, "safe" | "never")
     }
 
-    /// From how many replies with the newest version a get needs no write-back: N - min(R,
-    /// majority) + 1. Every later get (R replies) and every later put (whose version read takes a
-    /// majority) then meets one of the holders; N - R + 1 would look only at gets.
+    /// Returns how many replies must carry the newest version for a get to skip its write-back: N -
+    /// min(R, majority) + 1. Every later get (R replies) and put (which reads versions from a
+    /// majority) then reaches a holder. N - R + 1 would cover only gets.
     pub(super) fn holders_enough(&self) -> u64 {
         let majority = self.n / 2 + 1;
         self.n.saturating_sub(self.r.min(majority)).saturating_add(1)
     }
 }
 
-/// Whether versions of this scheme are counted from what a majority shows.
+/// Returns whether this versioning mode derives new versions from a majority read.
 fn is_counted(versions: &str) -> bool {
     matches!(versions, "quorum" | "vector")
 }
 
-/// What a node told, as a value.
+/// A quorum trace event that is passed in memory instead of as a JSON line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Heard {
-    /// A life begins.
+    /// The start of an incarnation.
     Start(Settings),
-    /// Anything else that a rule asks about.
+    /// Any other event that the rules use.
     Then(What),
 }
 
-/// One event of one node.
+/// An event in a quorum node's trace, with its position and timestamps.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Event {
-    /// Its line in the file, counted from 1.
+    /// The 1-based line number in the trace file.
     pub(super) line: u64,
-    /// The place of its life in [`NodeTrace::lives`](super::read::NodeTrace).
+    /// Index of the event's incarnation in the [`NodeTrace`](super::read::NodeTrace).
     pub(super) life: usize,
-    /// The host's monotonic clock, the node's own shift taken off.
+    /// Time on the host's monotonic clock, with the node's clock offset removed.
     pub(super) mono_ns: u64,
-    /// Larger than that of every event, of any node, that it depends on.
+    /// Lamport timestamp, above that of every event that happened before this one.
     pub(super) lamport: u64,
     pub(super) what: What,
 }
 
-/// What happened. Operations are numbers within their life.
+/// The kind and payload of a quorum trace event. Operation numbers restart in each incarnation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum What {
-    /// The first event of a life.
+    /// The first event of an incarnation.
     Start,
-    /// The coordinator gave a version to a value.
+    /// The coordinator assigned a version to a write.
     Assign {
-        /// The operation.
+        /// Operation number within the incarnation.
         op: u64,
-        /// The key.
+        /// The key being written.
         key: Name,
-        /// The version.
+        /// The assigned version.
         version: Version,
-        /// The value's short name.
+        /// A short id of the written value.
         value: Name,
-        /// What the write had seen, itself included.
+        /// The write's version vector, including the write itself.
         vector: Vector,
-        /// When the client's request came, on the host's monotonic clock in ns, if it is told.
+        /// Arrival time of the client's request on the host's monotonic clock, if traced.
         begun_ns: Option<u64>,
     },
     /// The replica holds this version durably.
     Put {
-        /// The key.
+        /// The stored key.
         key: Name,
-        /// The version.
+        /// The stored version.
         version: Version,
-        /// The value's short name.
+        /// A short id of the stored value.
         value: Name,
-        /// Found in the log at the start of this life.
+        /// Whether the version was recovered from the log at start-up.
         replayed: bool,
-        /// What its write had seen.
+        /// The version vector of the write.
         vector: Vector,
     },
-    /// The replica let a tombstone go: it holds nothing of the key.
+    /// The replica reaped a tombstone and holds no version of the key.
     Reap {
-        /// The key.
+        /// The deleted key.
         key: Name,
         /// The tombstone's version.
         version: Version,
-        /// Found in the log at the start of this life.
+        /// Whether the reaping was recovered from the log at start-up.
         replayed: bool,
     },
-    /// The replies a get decides by.
+    /// The coordinator collected the replies that determine a get's result.
     Get {
-        /// The operation.
+        /// Operation number within the incarnation.
         op: u64,
-        /// The key.
+        /// The key being read.
         key: Name,
-        /// R of them.
+        /// The replies of the R replicas.
         replies: Vec<Reply>,
     },
-    /// Whether a get makes what it saw durable first.
+    /// The coordinator decided whether a get needs a write-back.
     WriteBack {
-        /// The operation.
+        /// Operation number within the incarnation.
         op: u64,
-        /// False if enough replies carried it.
+        /// False if enough replies already carried the newest version.
         needed: bool,
     },
-    /// An operation is answered.
+    /// The coordinator responded to the client.
     Done(Done),
 }
 
-/// One reply to a get.
+/// A replica's reply to a get.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reply {
-    /// Who replied.
+    /// The replica that replied.
     pub node: Name,
-    /// `None`: the key was never held there.
+    /// The replica's version, or `None` if it never held the key.
     pub version: Option<Version>,
 }
 
-/// The end of an operation.
+/// The completion of a client operation at its coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Done {
-    /// The operation.
+    /// Operation number within the incarnation.
     pub op: u64,
-    /// What it does.
+    /// Whether the operation is a put or a get.
     pub f: Function,
-    /// The key.
+    /// The key that was written or read.
     pub key: Name,
-    /// How it was answered.
+    /// The outcome reported to the client.
     pub outcome: Outcome,
     /// The version written or returned.
     pub version: Option<Version>,
@@ -206,18 +205,18 @@ pub struct Done {
     pub acks: Vec<Name>,
 }
 
-/// What an operation does.
+/// The kind of a client operation in a quorum trace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Function {
-    /// It writes a value, or deletes one.
+    /// A write or a delete.
     Put,
-    /// It reads.
+    /// A read.
     Get,
 }
 
 impl Function {
-    /// By its word in a trace; `None` for one of a later version. A delete is a put of nothing:
-    /// every rule on puts is one on deletes.
+    /// Parses the `f` field of a trace line; `None` for a name from a newer format. A delete counts
+    /// as a put, so every rule on puts also covers deletes.
     pub fn of_word(word: &str) -> Option<Function> {
         match word {
             "put" | "delete" => Some(Function::Put),
@@ -227,19 +226,19 @@ impl Function {
     }
 }
 
-/// How it was answered.
+/// The outcome that a coordinator reported to the client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// It took place.
+    /// The operation took effect.
     Ok,
-    /// It did not.
+    /// The operation definitely did not take effect.
     Failed,
-    /// Nobody knows.
+    /// The operation may or may not have taken effect.
     Unknown,
 }
 
 impl Outcome {
-    /// By its word in a trace; `None` for one of a later version.
+    /// Parses the `outcome` field of a trace line; `None` for a name from a newer format.
     pub fn of_word(word: &str) -> Option<Outcome> {
         match word {
             "ok" => Some(Outcome::Ok),

@@ -1,9 +1,9 @@
-//! What each replica held durably, and since when.
+//! Indexes the versions that each replica held durably, and since when.
 //!
-//! "Before" is Lamport's order (Lamport 1978), not a clock's: a node's stamp is larger than that of
-//! everything the event depends on, and a replica's `put` stands in its file before the
-//! acknowledgement or reply that rests on it leaves. So what a coordinator counted has a `put` with
-//! a smaller stamp, whatever the nodes' clocks show and however they were killed.
+//! Events are ordered by Lamport timestamp (Lamport 1978), not by clocks. A replica traces its
+//! `put` before it sends the acknowledgement or reply that depends on it. Every reply that a
+//! coordinator counted therefore has a `put` with a smaller timestamp, despite clock skew and
+//! kills.
 
 use std::collections::BTreeSet;
 
@@ -13,31 +13,31 @@ use super::NodeTraces;
 use super::event::{Version, What};
 use crate::sorting::LightSort as _;
 
-/// Nodes do not believe stamps above this (node/src/lamport.rs), so past it stamps say nothing
-/// about causes. Only a client that lies brings a cluster there.
+/// Nodes ignore Lamport timestamps above this limit (node/src/lamport.rs), so larger ones do not
+/// reflect causality. Only a client that forges timestamps can reach it.
 const STAMP_MAX: u64 = 1 << 53;
 
 /// The durable versions of every replica.
 pub(super) struct Holdings<'a> {
-    /// Of each node and key, by version. Never iterated: its order is nobody's.
+    /// The versions per node and key, sorted. Never iterated, so hash order does not matter.
     held: FxHashMap<(&'a str, &'a str), Vec<Held<'a>>>,
-    /// Nodes whose trace is whole: of these alone a missing event means that it did not happen.
+    /// Nodes with a complete trace. Only for these does a missing event prove anything.
     whole: BTreeSet<&'a str>,
-    /// Whether stamps order causes.
+    /// Whether the Lamport timestamps are consistent with causality.
     ordered: bool,
 }
 
 struct Held<'a> {
     version: &'a Version,
-    /// The smallest stamp of a `put` of this version.
+    /// The smallest Lamport timestamp of a `put` of this version.
     stamp: u64,
-    /// The smallest stamp of a `put` of this version or a newer one.
+    /// The smallest Lamport timestamp of a `put` of this version or a newer one.
     stamp_or_newer: u64,
 }
 
 impl<'a> Holdings<'a> {
-    /// Gathers all `put` events. `settled`: all nodes had ended when the traces were read; if not,
-    /// one file may be behind another, and no missing event means anything.
+    /// Indexes all `put` events. `settled` says that all nodes had exited when the traces were
+    /// read; otherwise no trace counts as complete.
     pub(super) fn of(traces: &'a NodeTraces, settled: bool) -> Holdings<'a> {
         let mut holdings =
             Holdings { held: FxHashMap::default(), whole: BTreeSet::new(), ordered: true };
@@ -45,8 +45,8 @@ impl<'a> Holdings<'a> {
             if settled && trace.error.is_none() {
                 holdings.whole.insert(&trace.node);
             }
-            // Nodes that lost their power together may begin their next lives below the stamps of
-            // those before, unless whoever starts them counts the starts (node/src/lamport.rs).
+            // After a simultaneous power loss, nodes may restart with lower timestamps, unless
+            // their launcher counts the starts (node/src/lamport.rs).
             holdings.ordered &= trace.events.is_sorted_by_key(|event| event.lamport);
             for event in &trace.events {
                 holdings.ordered &= event.lamport <= STAMP_MAX;
@@ -63,13 +63,12 @@ impl<'a> Holdings<'a> {
         holdings
     }
 
-    /// Whether this node held this version or a newer one before the stamp. Yes, if it cannot be
-    /// known.
+    /// Returns whether `node` held `version` or a newer one before `stamp`; true if unknown.
     pub(super) fn holds(&self, node: &str, key: &str, version: &Version, stamp: u64) -> bool {
         self.find(node, key, version, |held| self.is_before(held.stamp_or_newer, stamp))
     }
 
-    /// Whether this node held exactly this version before the stamp. Yes, if it cannot be known.
+    /// Returns whether `node` held exactly `version` before `stamp`; true if unknown.
     pub(super) fn shows(&self, node: &str, key: &str, version: &Version, stamp: u64) -> bool {
         self.find(node, key, version, |held| {
             held.version == version && self.is_before(held.stamp, stamp)
@@ -96,7 +95,7 @@ impl<'a> Holdings<'a> {
     }
 }
 
-/// By version, each once, with the smallest stamp from there on.
+/// Sorts by version, removes duplicates and computes `stamp_or_newer`.
 fn sort(held: &mut Vec<Held<'_>>) {
     held.light_sort_by(|a, b| a.version.cmp(b.version).then(a.stamp.cmp(&b.stamp)));
     held.dedup_by(|later, first| later.version == first.version);

@@ -1,10 +1,9 @@
-//! K4: with R + W > N, does every read meet every write that was answered before?
+//! Rule K4: with R + W > N, every read quorum intersects the quorum of the preceding write.
 //!
-//! W home replicas acknowledged the write and R home replicas replied to the read, out of N: they
-//! share one. If a reply or an acknowledgement came from somewhere else (a hint, a stranger), they
-//! need not. The read is compared with the last put that was answered ok before its replies were
-//! counted, in Lamport's order: another node's smaller stamp alone would also do, for a fixed set
-//! of homes.
+//! W and R of the N home replicas always share a node, but need not if a reply or acknowledgement
+//! came from another node, as with hinted handoff. Each get is compared with the last successful
+//! put whose Lamport timestamp is below the get's. With fixed home replicas this is sound even if
+//! the two are concurrent.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +37,7 @@ pub(super) fn check<'a>(scene: &'a Scene<'a>) -> Breaches<'a> {
     breaches
 }
 
-/// The puts answered ok, by key, in the order of their stamps.
+/// Returns each key's successful puts, sorted by Lamport timestamp.
 fn acknowledged<'a>(scene: &Scene<'a>) -> BTreeMap<&'a Name, Vec<(Sight<'a>, &'a Done)>> {
     let mut puts: BTreeMap<&Name, Vec<(Sight<'a>, &Done)>> = BTreeMap::new();
     for sight in scene.sights() {

@@ -1,4 +1,5 @@
-//! The JSON of one line, by kind. Source: node/src/trace.rs. Unknown fields are passed over.
+//! Parses the JSON lines of a quorum trace, as written by node/src/trace.rs. Unknown fields are
+//! ignored.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -11,10 +12,10 @@ use super::event::{Done, Function, Name, Outcome, Reply, Settings, Vector, Versi
 use crate::escape::visible;
 use crate::history::names;
 
-/// Longest text of a node that an error quotes, in characters.
+/// Maximum number of characters of trace text that an error message quotes.
 const ERROR_CHARS_MAX: usize = 200;
 
-/// What every line has, whatever its kind.
+/// The fields common to all trace lines.
 #[derive(Debug, Deserialize)]
 pub(super) struct Envelope<'a> {
     #[serde(borrow)]
@@ -118,11 +119,11 @@ struct DoneLine<'a> {
     acks: Vec<String>,
 }
 
-/// `[counter, node, incarnation, sequence]`.
+/// A version as it appears in a trace: `[counter, node, incarnation, sequence]`.
 #[derive(Deserialize)]
 struct VersionText(u64, String, u64, u64);
 
-/// Texts of all traces, each stored once. Never iterated, and never shown: its order is nobody's.
+/// String interner for quorum traces. Never iterated or printed, so hash order does not matter.
 #[derive(Default)]
 pub(super) struct Names(names::Names);
 
@@ -158,16 +159,16 @@ impl Names {
     }
 }
 
-/// Reads what stands on every line.
+/// Parses the fields common to all trace lines.
 pub(super) fn envelope(line: &[u8]) -> Result<Envelope<'_>, TraceErrorKind> {
     if !line.starts_with(b"{") {
-        // serde would also take a list for the fields in order.
+        // serde would also accept an array of the field values.
         return Err(TraceErrorKind::Json("expected a JSON object".into()));
     }
     parse(line)
 }
 
-/// Reads a `start`: the settings, and by how much the node's monotonic clock is shifted, in ns.
+/// Parses a `start` line into the settings and the node's monotonic clock offset in nanoseconds.
 pub(super) fn start(line: &[u8], names: &mut Names) -> Result<(Settings, i64), TraceErrorKind> {
     let start: StartLine = parse(line)?;
     let settings = Settings {
@@ -183,8 +184,8 @@ pub(super) fn start(line: &[u8], names: &mut Names) -> Result<(Settings, i64), T
     Ok((settings, start.mono_offset_ns))
 }
 
-/// Reads what happened; `None` for a kind, a function or an outcome of a later version, and for
-/// what is not durable. `mono_offset_ns` is the shift of the present life's clock.
+/// Parses a line's payload. Returns `None` for a non-durable put and for a kind, function or
+/// outcome from a newer format. `mono_offset_ns` is the current incarnation's clock offset.
 pub(super) fn what(
     line: &[u8],
     envelope: &Envelope<'_>,
@@ -261,7 +262,7 @@ pub(super) fn what(
     Ok(Some(what))
 }
 
-/// The number of an operation that this life of this node coordinates.
+/// Parses `<node>/<incarnation>/<number>`, which must match `header`, and returns the number.
 fn operation(op: &str, envelope: &Envelope<'_>) -> Result<u64, TraceErrorKind> {
     let number = || {
         let rest = op.strip_prefix(envelope.node.as_ref())?.strip_prefix('/')?;
@@ -274,8 +275,8 @@ fn operation(op: &str, envelope: &Envelope<'_>) -> Result<u64, TraceErrorKind> {
 
 fn parse<'a, T: Deserialize<'a>>(line: &'a [u8]) -> Result<T, TraceErrorKind> {
     serde_json::from_slice(line).map_err(|error| {
-        // The slice is always line 1 of its own; the file's line is told by the error around this
-        // one.
+        // Drop serde's position, which is always line 1. The enclosing error has the real line
+        // number.
         let message = error.to_string();
         let reason =
             message.rsplit_once(" at line ").map_or(message.as_str(), |(reason, _)| reason);

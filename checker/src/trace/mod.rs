@@ -1,20 +1,20 @@
-//! The nodes' own event traces: did the store keep to its protocol, whether or not a client saw the
-//! difference?
+//! Checks the nodes' event traces for protocol violations, even those that no client observed.
 //!
-//! Main decision: every rule joins events by key, version, term and index, and orders two nodes
-//! only by Lamport's stamps, never by time. A trace is a prefix of what a node did, because nodes
-//! are killed; but a node hands an event to the kernel before anything that depends on it leaves,
-//! so the traces of all nodes together are causally closed, and no rule asks for an event on which
-//! nothing rests. The decision not taken was one machine that follows all nodes' events in the
-//! order of their clocks: skewed arrival would raise false alarms.
+//! Rules join events by key, version, term and index, and order events of different nodes by
+//! Lamport timestamp; replaying them in clock order would give false positives. A killed node
+//! leaves only a prefix of its trace. However, a node writes each event to the kernel before it
+//! sends anything that depends on it, so the union of the traces is causally closed. Rules only
+//! require events on which another event depends.
 //!
-//! A file's first line says whose it is. **Raft** (`raft_start`): [`raft`], rules T1 to T20.
-//! **Quorum** (`start`): `read` turns a file into events, `holdings` says who held what, and each
-//! rule is a file: `acknowledged` (K1), `never_back` (K2), `one_value` (K3), `intersection` (K4),
-//! `newest_reply` (K5), `definite_failure` (K6), `convergence` (K7), `one_version` (K8),
-//! `above_acknowledged` (K9), `asked_for` (K10). What a node was not started to
-//! promise (W, R, write-back, anti-entropy), no rule asks of it. `node/tests/golden/trace.jsonl`
-//! and `node/tests/golden/raft_trace.jsonl` hold writer and reader together.
+//! The first line of a file identifies the protocol. Raft traces (`raft_start`) are checked by
+//! [`raft`], rules T1 to T20. Quorum traces (`start`) are parsed by `read` and indexed by
+//! `holdings`, and each rule has a module: `acknowledged` (K1), `monotonicity` (K2), `one_value`
+//! (K3), `intersection` (K4), `newest_reply` (K5), `definite_failure` (K6), `convergence` (K7),
+//! `one_version` (K8), `above_acknowledged` (K9), `provenance` (K10). A rule only applies if the
+//! node's settings (W, R, write-back, anti-entropy) guarantee it.
+//!
+//! `node/tests/golden/trace.jsonl` and `node/tests/golden/raft_trace.jsonl` keep the trace writer
+//! and this reader in agreement.
 
 mod above_acknowledged;
 mod acknowledged;
@@ -55,7 +55,7 @@ use self::read::NodeTrace;
 use self::scene::Scene;
 use crate::history::read::LINE_BYTES_MAX;
 
-/// The traces of a run's nodes, as far as they could be read.
+/// The traces of all nodes of a run, each up to its first unreadable line.
 #[derive(Debug, Default)]
 pub struct NodeTraces {
     names: Names,
@@ -63,68 +63,67 @@ pub struct NodeTraces {
     raft: Option<RaftRules>,
 }
 
-/// One rule's word on a set of traces.
+/// A violated trace rule, with its evidence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// `trace K3`.
+    /// The rule's identifier, such as `trace K3`.
     pub rule: &'static str,
-    /// What kind of promise it is.
+    /// Whether the rule is a safety or a liveness property.
     pub promise: Promise,
-    /// What is broken, first of all: one sentence, lower case, without a full stop.
+    /// Description of the first violation: one sentence, lower case, without a full stop.
     pub message: String,
-    /// The events that show it, each with node, line and what happened. Of a Raft rule the first
-    /// line says what the rule asks.
+    /// The events that prove the violation, each with node, line number and description. For a Raft
+    /// rule, the first element states the rule.
     pub evidence: Vec<String>,
-    /// What happened around it, for a diagram; only of Raft's rules, T15 left out.
+    /// The surrounding events, for a space-time diagram. `None` for quorum rules and T15.
     pub neighbourhood: Option<Neighbourhood>,
 }
 
-/// What kind of promise a rule is about.
+/// Whether a trace rule is a safety or a liveness property.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Promise {
-    /// Something that must never happen. No circumstance excuses it.
+    /// A property that must hold under all circumstances.
     Safety,
-    /// Something that must happen, or happen in time: asked only where the harness itself was never
-    /// held up.
+    /// A progress property, which counts only if the harness itself never stalled.
     Liveness,
 }
 
-/// What a set of traces is judged under.
+/// Facts about a run that the trace rules need but the traces do not contain.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Conditions {
-    /// What the monotonic clock showed at time 0 of the history, in nanoseconds.
+    /// The monotonic clock reading at time 0 of the history.
     pub origin_ns: u64,
-    /// All nodes had ended when the traces were read. If not, one file may be behind another, and
-    /// the rules ask for no event that is missing.
+    /// Whether all nodes had exited when the traces were read. If not, one file may lag behind
+    /// another, so a missing event is never a violation.
     pub settled: bool,
-    /// The time after the last heal; `None` if there was none, or if no heal is proved. Without it
-    /// no rule asks for progress.
+    /// The period after the last heal, or `None` if there is no verified heal. Liveness rules are
+    /// skipped without it.
     pub calm: Option<Calm>,
 }
 
-/// A time without faults at the end of a run, on the history's axis.
+/// The fault-free period at the end of a run, in history time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Calm {
-    /// When the last heal was proved, in nanoseconds.
+    /// Time at which the last heal was verified.
     pub from_ns: u64,
-    /// Until when the nodes ran, in nanoseconds.
+    /// Time until which the nodes ran.
     pub until_ns: u64,
-    /// The nodes that were up all the time.
+    /// The nodes that were up for the whole period.
     pub live: BTreeSet<String>,
-    /// Nodes that join and leave by faults: a majority is one of the others.
+    /// Spare nodes, which membership faults add and remove. They do not count towards a majority.
     pub spares: BTreeSet<String>,
 }
 
-/// The one quorum rule that asks for progress.
+/// Identifier of the only liveness rule for quorum traces.
 const CONVERGENCE: &str = "trace K7";
 
-/// Bytes of a file taken at once: the files of all nodes are read side by side.
+/// Bytes read from one trace file before moving on to the next node's file.
 const CHUNK_BYTES: usize = 1 << 18;
 
 impl NodeTraces {
-    /// Reads all nodes' traces side by side, and judges those of Raft nodes on the way, so that
-    /// they are never in memory as a whole. All nodes of the run are named: one whose trace does
-    /// not exist ([`io::ErrorKind::NotFound`]) may have done what no line says.
+    /// Reads the traces of all nodes. Raft traces are interleaved and checked while they are read,
+    /// which bounds memory. `sources` must list every node of the run, even one whose trace is
+    /// missing ([`io::ErrorKind::NotFound`]), because that node may have acted unrecorded.
     pub fn read<R: BufRead>(
         sources: impl IntoIterator<Item = (String, io::Result<R>)>,
     ) -> NodeTraces {
@@ -151,24 +150,24 @@ impl NodeTraces {
         self.nodes.insert(name, trace);
     }
 
-    /// Adds what a quorum node told as values, in order: one for each line that it would have
-    /// written, `None` where the line is nothing to the rules. Each life begins with its start.
+    /// Adds a quorum node's trace from in-memory events, one per line that the node would have
+    /// written. Use `None` for a line that no rule needs.
     ///
     /// # Panics
-    /// If something comes before the first start.
+    /// If an event precedes the first start event.
     pub fn add_told(&mut self, node: &str, told: impl IntoIterator<Item = (Told, Option<Heard>)>) {
         let name = self.names.intern(node);
         self.nodes.insert(name.clone(), NodeTrace::of_values(name, told));
     }
 
-    /// Whether this node's trace is here and holds an event.
+    /// Returns whether the trace of `node` has at least one event or a read error.
     pub fn has(&self, node: &str) -> bool {
         let quorum = self.nodes.get(node);
         quorum.is_some_and(|trace| !trace.events.is_empty() || trace.error.is_some())
             || self.raft.as_ref().is_some_and(|raft| raft.has(node))
     }
 
-    /// The traces that could not be read to their end, by node.
+    /// Returns the node and the error of each trace that could not be read to its end.
     pub fn errors(&self) -> impl Iterator<Item = (&str, &TraceError)> {
         let quorum = self
             .nodes
@@ -177,18 +176,18 @@ impl NodeTraces {
         quorum.chain(self.raft.iter().flat_map(RaftRules::errors))
     }
 
-    /// What Raft nodes told as values, all of it judged.
+    /// Wraps Raft rules that were fed directly, after checking all their buffered events.
     pub fn of_raft(mut rules: RaftRules) -> NodeTraces {
         rules.finish();
         NodeTraces { raft: Some(rules), ..NodeTraces::default() }
     }
 
-    /// The rules on Raft, if the nodes are Raft nodes.
+    /// Returns the Raft rule checker, or `None` for quorum traces.
     pub fn raft(&self) -> Option<&RaftRules> {
         self.raft.as_ref()
     }
 
-    /// Applies every rule.
+    /// Checks every rule and returns the first violation of each violated rule.
     pub fn check(&self, conditions: &Conditions) -> Vec<Violation> {
         let scene = Scene::new(self, conditions.origin_ns, conditions.settled);
         let rules = [
@@ -209,7 +208,7 @@ impl NodeTraces {
     }
 }
 
-/// A source whose first line was read, and that line.
+/// The first line of a trace, and a reader for the remaining lines.
 type Begun<R> = (io::Cursor<Vec<u8>>, R);
 
 fn begin<R: BufRead>(source: io::Result<R>) -> io::Result<Begun<R>> {
@@ -219,13 +218,13 @@ fn begin<R: BufRead>(source: io::Result<R>) -> io::Result<Begun<R>> {
     Ok((io::Cursor::new(first), source))
 }
 
-/// Whether a first line begins the life of a Raft node.
+/// Returns whether `line` is a `raft_start` event.
 fn is_raft(line: &[u8]) -> bool {
     let marker = br#""raft_start""#;
     line.windows(marker.len()).any(|window| window == marker)
 }
 
-/// Takes one piece after the other of every file, until all have ended.
+/// Feeds all trace files to the Raft rules, one chunk per file in turn.
 fn read_raft<R: BufRead>(begun: BTreeMap<String, io::Result<Begun<R>>>) -> RaftRules {
     let mut rules = RaftRules::new(begun.keys().map(String::as_str));
     let mut open = BTreeMap::new();
@@ -259,7 +258,7 @@ fn read_raft<R: BufRead>(begun: BTreeMap<String, io::Result<Begun<R>>>) -> RaftR
     rules
 }
 
-/// `12.402 s`: a moment of the history, by the monotonic clock.
+/// Formats a monotonic clock reading as history time, such as `12.402 s`.
 fn seconds(mono_ns: u64, origin_ns: u64) -> String {
     crate::seconds::seconds(mono_ns.saturating_sub(origin_ns))
 }

@@ -1,31 +1,28 @@
-//! The events and messages around a violation, as plain data from which a space-time diagram is
-//! drawn.
+//! The events and messages around a violation, as input for a space-time diagram.
 //!
-//! A lane is a node; time runs along it. `events` are in an order in which they can have happened
-//! (Lamport's), so drawing them one after the other never lets an arrow point back, whatever the
-//! clocks show; `time_ns` is for the axis. Texts hold names and keys of the store as they came:
-//! whoever draws them escapes them.
+//! Each node has a lane. `events` are in Lamport order, so drawing them in sequence never makes an
+//! arrow point backwards, even with clock skew; `time_ns` only labels the axis. Strings contain
+//! unescaped names and keys from the store, so the renderer must escape them.
 
 use serde::{Deserialize, Serialize};
 
-/// What happened around a violation.
+/// The events and messages around a violation, for a space-time diagram.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Neighbourhood {
-    /// The nodes, by name; those without an event here too.
+    /// One lane per node, sorted by name, including nodes without events.
     pub lanes: Vec<Lane>,
-    /// The events, causes before effects.
+    /// The events, in causal order.
     pub events: Vec<NeighbourEvent>,
-    /// The messages of which at least one end is among the events.
+    /// The messages whose send or receive event is in `events`.
     pub messages: Vec<NeighbourMessage>,
 }
 
-/// A node.
+/// One node's lane in a space-time diagram.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lane {
     /// The node's name.
     pub node: String,
-    /// The member it was at that moment, if that is another name: a wiped node returns under a new
-    /// one.
+    /// The node's member name at the time, if different. A wiped node rejoins under a new name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<String>,
 }
@@ -33,44 +30,45 @@ pub struct Lane {
 /// One event on a lane.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NeighbourEvent {
-    /// The place in [`Neighbourhood::lanes`].
+    /// Index into [`Neighbourhood::lanes`].
     pub lane: usize,
-    /// The line in the node's trace, counted from 1.
+    /// The 1-based line number in the node's trace.
     pub line: u64,
-    /// Nanoseconds on the history's axis; negative before its begin.
+    /// Time since the start of the history; negative for earlier events.
     pub time_ns: i64,
-    /// The Lamport stamp.
+    /// The Lamport timestamp.
     pub lamport: u64,
-    /// A word for its shape: `start`, `vote`, `role`, `append`, `truncate`, `fsync`, `commit`,
-    /// `apply`, `snapshot`, `config`, `ack`, `read`, `send`, `receive` or `health`.
+    /// The event kind, which selects the symbol: `start`, `vote`, `role`, `append`, `truncate`,
+    /// `fsync`, `commit`, `apply`, `snapshot`, `config`, `ack`, `read`, `send`, `receive` or
+    /// `health`.
     pub kind: String,
-    /// The least that names it within a picture: `commit 7 t3` is about index 7 of term 3.
+    /// A short label for the diagram, such as `commit 7 t3` for index 7 in term 3.
     #[serde(default)]
     pub label: String,
-    /// One short line for a person.
+    /// A one-line description of the event.
     pub text: String,
-    /// Whether it is one of the events that break the rule.
+    /// Whether the event is part of the violation's evidence.
     pub breaks: bool,
 }
 
-/// One message.
+/// A message between two nodes, drawn as an arrow.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NeighbourMessage {
-    /// The sender's lane; `None` if its member is no node of this run.
+    /// The sender's lane; `None` if the sender is not a node of this run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<usize>,
-    /// The receiver's lane; `None` if its member is no node of this run.
+    /// The receiver's lane; `None` if the receiver is not a node of this run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<usize>,
-    /// The place of its `send` in [`Neighbourhood::events`]; `None` if that lies outside.
+    /// Index of the `send` event in [`Neighbourhood::events`]; `None` if it is not included.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sent: Option<usize>,
-    /// The place of its `receive` in [`Neighbourhood::events`]; `None` if that lies outside, or if
-    /// it was lost.
+    /// Index of the `receive` event in [`Neighbourhood::events`]; `None` if it is not included or
+    /// the message was lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub received: Option<usize>,
-    /// What it is: `vote request`, `append reply`.
+    /// The message type, such as `vote request` or `append reply`.
     pub kind: String,
-    /// Its term.
+    /// The Raft term that the message carries.
     pub term: u64,
 }

@@ -1,14 +1,12 @@
-//! K2: does a replica's version of a key never go back, neither within a life nor from one life to
-//! the next?
+//! Rule K2: a replica's version of a key never decreases, even across restarts.
 //!
-//! Replicas merge by maximum, and a restarted replica first says what it found in its log
-//! (`replayed`). That everything is said is known from the first event of another kind: `start` and
-//! the replay go out in one batch, before anything else happens.
+//! Replicas merge by maximum. A restarted replica first traces the versions that it recovered from
+//! its log (`replayed`), in one batch with `start`. The first event of another kind therefore marks
+//! the end of recovery.
 //!
-//! What lets a key go is the reaping of its tombstone; [`reaped`](super::reaped) asks whether what
-//! it had replaced stays away. Where versions are vectors, [`replaced`](super::replaced) asks in
-//! the place of the comparison, and [`causes`](super::causes) whether the vectors tell what was
-//! seen.
+//! A replica only drops a key by reaping its tombstone; [`reaped`](super::reaped) checks that the
+//! deleted values do not return. For version vectors, [`replaced`](super::replaced) takes over the
+//! comparison, and [`transitivity`](super::transitivity) checks the vectors themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +29,7 @@ pub(super) fn check<'a>(scene: &'a Scene<'a>) -> Breaches<'a> {
 
 fn check_node<'a>(scene: &'a Scene<'a>, trace: &'a NodeTrace, breaches: &mut Breaches<'a>) {
     let mut newest: BTreeMap<&str, (&Version, &Event)> = BTreeMap::new();
-    // Keys that this life has told of, and keys of former lives that it has not found again so far.
+    // Keys stored in this incarnation, and keys of earlier incarnations that are not recovered yet.
     let mut told: Vec<&str> = Vec::new();
     let mut not_found: BTreeSet<&str> = BTreeSet::new();
     for event in &trace.events {
@@ -50,15 +48,14 @@ fn check_node<'a>(scene: &'a Scene<'a>, trace: &'a NodeTrace, breaches: &mut Bre
                 }
                 None
             }
-            // With vectors a version that is not the newest may come later; `replaced` looks after
-            // those.
+            // Version vectors are only partially ordered; `replaced` checks those puts.
             What::Put { vector, .. } if !vector.is_empty() => continue,
             What::Put { key, version, replayed, .. } => Some((key, version, *replayed)),
             _ => None,
         };
         if !put.is_some_and(|(.., replayed)| replayed) {
             for key in std::mem::take(&mut not_found) {
-                // What is lost is no longer what newer versions are compared with.
+                // Forget the lost version, so that later puts are not compared with it.
                 if let Some(held) = newest.remove(key) {
                     add_loss(scene, sight, key, held, breaches);
                 }

@@ -1,10 +1,10 @@
-//! K5: does a get return the newest version of replies from at least R replicas, which really hold
-//! what they replied, after a write-back where one is needed?
+//! Rule K5: a get returns the newest version among the replies of at least R replicas. Each replied
+//! version must be durable, and any required write-back must be complete.
 //!
-//! The rule is that of Attiya, Bar-Noy and Dolev (1995): a read makes what it returns durable on a
-//! write quorum first, or a later read may return something older. It may be skipped where enough
-//! replies carry the version already, see [`Settings::holders_enough`](super::event::Settings). Of
-//! a node that was started without write-back it is not asked.
+//! Following Attiya, Bar-Noy and Dolev (1995), a read makes its result durable on a write quorum
+//! before returning, or a later read could return an older value. The write-back may be skipped if
+//! enough replies already carry the version (`holders_to_skip_write_back`), and is not required of
+//! a node that has it disabled.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use super::event::{Done, Function, Name, Outcome, Reply, Version, What};
 use super::read::NodeTrace;
 use super::scene::{Scene, Sight};
 
-/// What a get has told before it is answered.
+/// The traced state of a get that has not completed yet.
 #[derive(Clone, Copy)]
 struct Open<'a> {
     sight: Sight<'a>,
@@ -35,7 +35,7 @@ fn check_node<'a>(scene: &'a Scene<'a>, trace: &'a NodeTrace, breaches: &mut Bre
     for event in &trace.events {
         let sight = Sight { trace, event };
         match &event.what {
-            // What a former life left open is never answered.
+            // Gets from an earlier incarnation never complete.
             What::Start => open.clear(),
             What::Get { op, key, replies } => {
                 check_replies(scene, sight, key, replies, breaches);
@@ -57,7 +57,7 @@ fn check_node<'a>(scene: &'a Scene<'a>, trace: &'a NodeTrace, breaches: &mut Bre
     }
 }
 
-/// A replica shows only what is durable.
+/// Checks that each replica replied with a version that it held durably.
 fn check_replies<'a>(
     scene: &'a Scene<'a>,
     sight: Sight<'a>,
@@ -161,7 +161,6 @@ fn check_write_back<'a>(
     }
 }
 
-/// How many nodes these replies are of.
 fn n_nodes<'a>(replies: impl Iterator<Item = &'a Reply>) -> u64 {
     replies.map(|reply| &reply.node).collect::<BTreeSet<_>>().len() as u64
 }

@@ -1,4 +1,4 @@
-//! K3: does a version of a key stand for one value, on whatever node?
+//! Rule K3: a version of a key has the same value on every node.
 
 use rustc_hash::FxHashMap;
 
@@ -8,7 +8,7 @@ use super::scene::{Scene, Sight};
 
 pub(super) fn check<'a>(scene: &'a Scene<'a>) -> Breaches<'a> {
     let mut breaches = Breaches::default();
-    // Never iterated: its order is nobody's.
+    // Never iterated, so the hash order cannot affect the result.
     let mut first: FxHashMap<(&Name, &Version), (&Name, Sight<'a>)> = FxHashMap::default();
     for sight in scene.sights() {
         let (What::Assign { key, version, value, .. } | What::Put { key, version, value, .. }) =

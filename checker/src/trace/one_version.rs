@@ -1,7 +1,7 @@
-//! K8: does an operation have one version, from its coordinator to its answer?
+//! Rule K8: a put keeps one version from its assignment to its response.
 //!
-//! A value that gets a second version, say because its coordinator began anew after a silence,
-//! comes back over whatever was written in between.
+//! A value that gets a second version, for example because the coordinator retried after a timeout,
+//! overwrites the writes made in between.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ fn check_node<'a>(scene: &'a Scene<'a>, trace: &'a NodeTrace, breaches: &mut Bre
     for event in &trace.events {
         let sight = Sight { trace, event };
         let (op, key, version) = match &event.what {
-            // Operations are numbered anew in each life.
+            // Operation numbers restart in each incarnation.
             What::Start => {
                 assigned.clear();
                 continue;

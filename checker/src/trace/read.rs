@@ -9,21 +9,21 @@ use super::line::{self, Names};
 use super::raft::event::Told;
 use crate::history::read::LINE_BYTES_MAX;
 
-/// What one node wrote, up to the first line that cannot be read.
+/// The events of one node, up to the first unreadable line.
 #[derive(Debug)]
 pub(super) struct NodeTrace {
     pub(super) node: Name,
     pub(super) lives: Vec<Life>,
     pub(super) events: Vec<Event>,
-    /// What ended the reading early.
+    /// The error that stopped reading, if any.
     pub(super) error: Option<TraceError>,
 }
 
-/// A trace whose lines are being read.
+/// The parser state for one node's trace file.
 struct Reader {
     trace: NodeTrace,
     sequence: SequenceValidator,
-    /// The shift of the monotonic clock in the present life, in ns.
+    /// Offset of the monotonic clock in the current incarnation.
     mono_offset_ns: i64,
 }
 
@@ -32,8 +32,8 @@ impl NodeTrace {
         NodeTrace { node, lives: Vec::new(), events: Vec::new(), error: None }
     }
 
-    /// Takes what a node told as values, in order: one for each line that it would have written,
-    /// `None` where the line is nothing to the rules.
+    /// Builds a trace from in-memory events, one per line that the node would have written. The
+    /// payload is `None` for a line that no rule uses.
     pub(super) fn of_values(
         node: Name,
         told: impl IntoIterator<Item = (Told, Option<Heard>)>,
@@ -64,7 +64,7 @@ impl NodeTrace {
         self.events.push(Event { line, life, mono_ns, lamport, what });
     }
 
-    /// Reads a node's trace.
+    /// Reads a node's trace. An I/O or parse error ends the trace and is stored in `error`.
     pub(super) fn read(
         node: Name,
         source: io::Result<impl BufRead>,
@@ -80,14 +80,14 @@ impl NodeTrace {
         reader.trace
     }
 
-    /// The life an event belongs to.
+    /// Returns the incarnation that emitted `event`.
     pub(super) fn life(&self, event: &Event) -> &Life {
         &self.lives[event.life]
     }
 }
 
 impl Reader {
-    /// Takes all lines that have an end; `number` stays at the line that was read last.
+    /// Parses all newline-terminated lines. On error, `line_number` identifies the offending line.
     fn take_all(
         &mut self,
         mut source: impl BufRead,
@@ -95,7 +95,7 @@ impl Reader {
         names: &mut Names,
     ) -> Result<(), TraceErrorKind> {
         let mut line = Vec::new();
-        // One byte more than the bound, for the line's end.
+        // Allow one extra byte for the newline.
         let bound = LINE_BYTES_MAX as u64 + 1;
         loop {
             line.clear();

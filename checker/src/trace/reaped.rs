@@ -1,10 +1,11 @@
-//! K2 for deleted keys: does nothing that a tombstone replaced come back once the tombstone went?
+//! Checks rule K2 for deleted keys: a value superseded by a tombstone must not reappear after the
+//! tombstone is garbage-collected (reaped).
 //!
-//! A tombstone that goes while an older value is still held or under way somewhere lets that value
-//! come back (basho/riak_kv#1094). Where nodes were started to reap safely, a replica that let a
-//! tombstone go takes nothing that it had replaced, in whatever life. The tombstone itself may come
-//! back, from a home replica that did not hear of the reaping. With vectors a smaller version may
-//! have been concurrent, so there the tombstone's vector decides, if the trace tells it.
+//! Reaping a tombstone while an older value is still stored or in flight resurrects that value
+//! (basho/riak_kv#1094). If nodes are configured to reap safely, a replica that reaped a tombstone
+//! must never accept a version that it superseded, even in a later incarnation. The tombstone
+//! itself may return, from a home replica that missed the reaping. With version vectors, a smaller
+//! version may be concurrent, so the tombstone's vector decides, if the trace contains it.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +14,10 @@ use super::event::{Event, Vector, Version, What, covers};
 use super::read::NodeTrace;
 use super::scene::{Scene, Sight};
 
-/// The newest tombstone of a key that went.
+/// The newest garbage-collected tombstone of a key.
 struct Reaped<'a> {
     version: &'a Version,
-    /// What its write had seen, if it is known.
+    /// The version vector of the tombstone, if known.
     vector: Option<&'a Vector>,
     event: &'a Event,
 }

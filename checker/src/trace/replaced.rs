@@ -1,10 +1,10 @@
-//! K2 for version vectors: does a replica give up a value only for one that had seen it?
+//! Checks rule K2 for version vectors: a replica may drop a value only for one that supersedes it.
 //!
-//! With vectors a replica holds several values of a key side by side, so its versions have no one
-//! direction. What must not happen is that it takes a value which something it holds has replaced
-//! already, or that a restart finds less than was held: of each value held before, the log must
-//! give back it or one that replaced it. What a life says it found ends with the first event of
-//! another kind, see `never_back`.
+//! With vectors, a replica holds concurrent siblings of a key, so its versions are not totally
+//! ordered. Two things are violations: accepting a value that a held sibling already supersedes,
+//! and losing data in a restart. For each value held before a restart, log replay must recover that
+//! value or one that supersedes it. Replay ends at the incarnation's first event of another kind;
+//! see `never_back`.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use super::event::{Event, Vector, Version, What, covers};
 use super::read::NodeTrace;
 use super::scene::{Scene, Sight};
 
-/// The values a replica holds of one key.
+/// The concurrent values that a replica holds for one key.
 type Siblings<'a> = Vec<(&'a Version, &'a Vector, &'a Event)>;
 
 pub(super) fn check_node<'a>(
@@ -22,7 +22,7 @@ pub(super) fn check_node<'a>(
     breaches: &mut Breaches<'a>,
 ) {
     let mut held: BTreeMap<&str, Siblings<'a>> = BTreeMap::new();
-    // What former lives held, until this one has said what it found.
+    // Values held by earlier incarnations, kept until the current one finishes log replay.
     let mut former: BTreeMap<&str, Siblings<'a>> = BTreeMap::new();
     for event in &trace.events {
         let sight = Sight { trace, event };
@@ -34,7 +34,7 @@ pub(super) fn check_node<'a>(
             check_found(scene, sight, &held, std::mem::take(&mut former), breaches);
         }
         match &event.what {
-            // A life that was killed while it told what it found has lost nothing by that.
+            // An incarnation that was killed during log replay has not lost the unreplayed values.
             What::Start => former.extend(std::mem::take(&mut held)),
             What::Reap { key, .. } => {
                 held.remove(key.as_ref());

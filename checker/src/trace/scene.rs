@@ -1,19 +1,19 @@
-//! What the rules share: all traces, who can vouch for what, and how an event is told to a person.
+//! The context that all quorum rules share, and the formatting of events as evidence lines.
 
 use super::NodeTraces;
 use super::event::{Done, Event, Function, Outcome, Settings, What};
 use super::holdings::Holdings;
 use super::read::NodeTrace;
 
-/// Everything a rule may ask.
+/// The input of a quorum rule: all node traces and the versions that each replica held.
 pub(super) struct Scene<'a> {
     traces: &'a NodeTraces,
     pub(super) holdings: Holdings<'a>,
-    /// What the monotonic clock showed at time 0 of the history.
+    /// The monotonic clock reading at time 0 of the history.
     origin_ns: u64,
 }
 
-/// An event with the trace it stands in.
+/// An event together with the node trace that contains it.
 #[derive(Clone, Copy)]
 pub(super) struct Sight<'a> {
     pub(super) trace: &'a NodeTrace,
@@ -21,7 +21,7 @@ pub(super) struct Sight<'a> {
 }
 
 impl<'a> Sight<'a> {
-    /// What its node was started with.
+    /// Returns the startup settings of the incarnation that emitted the event.
     pub(super) fn settings(self) -> &'a Settings {
         &self.trace.life(self.event).settings
     }
@@ -32,17 +32,17 @@ impl<'a> Scene<'a> {
         Scene { traces, holdings: Holdings::of(traces, settled), origin_ns }
     }
 
-    /// The traces, by node.
+    /// Returns the trace of each node.
     pub(super) fn traces(&self) -> impl Iterator<Item = &'a NodeTrace> + use<'a> {
         self.traces.nodes.values()
     }
 
-    /// All events, node by node.
+    /// Returns all events, grouped by node.
     pub(super) fn sights(&self) -> impl Iterator<Item = Sight<'a>> + use<'a> {
         self.traces().flat_map(|trace| trace.events.iter().map(move |event| Sight { trace, event }))
     }
 
-    /// An event as a line of evidence: `n2, line 812, at 12.402 s: put of …`.
+    /// Formats an event as a line of evidence: `n2, line 812, at 12.402 s: put of …`.
     pub(super) fn tell(&self, sight: Sight<'_>) -> String {
         let Event { line, mono_ns, .. } = *sight.event;
         super::evidence_line(&sight.trace.node, line, mono_ns, self.origin_ns, &tell_what(sight))

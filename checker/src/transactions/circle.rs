@@ -1,14 +1,14 @@
-//! The shortest circle of a graph.
+//! Finds short cycles and shortest paths in a dependency graph, by 0-1 breadth-first search.
 
 use std::collections::VecDeque;
 
 use super::edges::Points;
 use super::graph::{Graph, Why};
 
-/// Edges that are looked at while a shorter circle is sought.
+/// Maximum number of edges to visit while looking for a shorter cycle.
 const STEPS_MAX: usize = 5_000_000;
 
-/// One transaction is before the next one.
+/// A dependency edge: transaction `from` must precede transaction `to`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Arrow {
     pub(super) from: u32,
@@ -16,8 +16,8 @@ pub(super) struct Arrow {
     pub(super) why: Why,
 }
 
-/// A circle with few transactions, and how many groups of transactions have one. `None` if there is
-/// none.
+/// Returns a cycle with few transactions and the number of strongly connected components that
+/// contain a cycle, or `None` if the graph is acyclic.
 pub(super) fn shortest(points: &Points<'_, '_>, graph: &Graph) -> Option<(Vec<Arrow>, usize)> {
     let groups = graph.circles();
     let mut steps = 0;
@@ -37,7 +37,7 @@ pub(super) fn shortest(points: &Points<'_, '_>, graph: &Graph) -> Option<(Vec<Ar
     Some((best?, groups.len()))
 }
 
-/// The shortest way from one transaction to another.
+/// Returns the shortest path between two transactions; empty if there is none.
 pub(super) fn path(points: &Points<'_, '_>, graph: &Graph, from: u32, to: u32) -> Vec<Arrow> {
     let mut search = Search::new(points, graph);
     search.path(points.end(from), points.begin(to), usize::MAX, &mut 0).unwrap_or_default()
@@ -46,7 +46,8 @@ pub(super) fn path(points: &Points<'_, '_>, graph: &Graph, from: u32, to: u32) -
 struct Search<'s, 'f, 'a> {
     points: &'s Points<'f, 'a>,
     graph: &'s Graph,
-    /// In which search a point was reached, over how many transactions, and from where.
+    /// For each vertex: the last search that reached it, its distance, its predecessor and the
+    /// edge.
     reached: Vec<(u32, u32, u32, Why)>,
     number: u32,
 }
@@ -56,8 +57,8 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         Search { points, graph, reached: vec![(0, 0, 0, Why::Own); graph.len()], number: 0 }
     }
 
-    /// The shortest way from one point to another, or round to the same one, over fewer transactions
-    /// than `most`. Helping points, and the two points of one transaction, are no step.
+    /// Returns the shortest path or cycle from `from` to `to` with fewer than `length_limit`
+    /// transactions. Edges into auxiliary vertices or within one transaction have length zero.
     fn path(&mut self, from: u32, to: u32, most: usize, steps: &mut usize) -> Option<Vec<Arrow>> {
         self.number += 1;
         let mut next = VecDeque::from([(from, 0_u32)]);
@@ -91,7 +92,7 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         (self.reached[to as usize].0 == self.number).then(|| self.arrows(from, to))
     }
 
-    /// The way that was found, with one arrow from each transaction to the next.
+    /// Converts the path that was found into one dependency per pair of consecutive transactions.
     fn arrows(&self, from: u32, to: u32) -> Vec<Arrow> {
         let mut ways = Vec::new();
         let mut point = to;

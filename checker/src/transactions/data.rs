@@ -1,8 +1,8 @@
-//! Transactions as the judge takes them: every name a number, every list that a read saw a length.
+//! The compact in-memory form of a transaction history, with interned keys and values.
 //!
-//! Lists only grow, so almost every read of a key saw the begin of the longest list that anybody
-//! saw. That list is kept once, and a read keeps how much of it there was. A million transactions
-//! take some hundred megabytes less than with their lists.
+//! Lists only grow, so almost every read of a key observes a prefix of the longest list read from
+//! it. That list is stored once, and a read stores only its length. This saves a few hundred
+//! megabytes per million transactions.
 
 use std::sync::Arc;
 
@@ -14,49 +14,50 @@ use super::times::sessions;
 pub use crate::history::operation::Outcome;
 use crate::history::value_text::REAL_NULL;
 
-/// The number of a key.
+/// An interned key of a transaction history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key(pub(super) u32);
 
-/// The number of a value: itself if it is a small integer.
+/// An interned value. A small integer is stored as itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Value(pub(super) u32);
 
 impl Value {
-    /// From here on, numbers stand for texts.
+    /// Ids from this one up refer to interned strings.
     const TEXTS: u32 = 1 << 31;
 
-    /// Stands for an element that nobody saw.
+    /// Placeholder for a list element that no read observed.
     pub(super) const UNSEEN: Value = Value(u32::MAX);
 
-    /// A small integer; `None` for a larger one, which is a text.
+    /// Returns the value for an integer below 2³¹, or `None` for a larger one, which must be
+    /// interned.
     pub fn small(number: u64) -> Option<Value> {
         u32::try_from(number).ok().filter(|number| *number < Value::TEXTS).map(Value)
     }
 }
 
-/// One part of a transaction.
+/// One read, write or append within a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     Append(Value),
     Write(Value),
-    /// A read that saw this many elements, from the begin of the key's list.
+    /// A read that observed a prefix of this length of the key's longest list.
     ReadFirst(u32),
-    /// A read that saw another list, which is kept whole.
+    /// A read that observed a list that is not such a prefix, as an index into `divergent_lists`.
     ReadOther(u32),
     ReadValue(Value),
-    /// A read of null, which is also the empty list.
+    /// A read of null, which also represents the empty list.
     ReadNothing,
 }
 
-/// A [`Step`] and its key in eight bytes.
+/// A [`MicroOp`] and its key, packed into eight bytes.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Packed {
     kind_and_key: u32,
     value: u32,
 }
 
-/// Bits of [`Packed::kind_and_key`] that the key takes.
+/// Number of low bits of [`PackedMicroOp::kind_and_key`] that hold the key.
 const KEY_BITS: u32 = 29;
 
 impl Packed {
@@ -88,105 +89,107 @@ impl Packed {
     }
 }
 
-/// One transaction, without its parts.
+/// The process, times and outcome of one transaction. Its micro-operations are stored separately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Transaction {
-    /// The client that asked for it.
+    /// The process that invoked the transaction.
     pub process: u64,
-    /// When it began.
+    /// Invocation time.
     pub invoked_ns: u64,
-    /// When it ended; `u64::MAX` if nobody knows that it did.
+    /// Completion time; `u64::MAX` if the transaction is not known to have completed.
     pub returned_ns: u64,
-    /// The lines of its begin and of its end, counted from 1; 0 for a missing one.
+    /// The 1-based line numbers of the invocation and the completion; 0 for a missing line.
     pub lines: [u32; 2],
-    /// How it ended.
+    /// Whether the transaction committed, aborted or is indeterminate.
     pub outcome: Outcome,
     pub(super) steps: [u32; 2],
 }
 
-/// What was seen of a read.
+/// The result of a read within a transaction.
 #[derive(Debug, Clone, Copy)]
 pub enum Seen<'a> {
     /// Null: an unwritten register, or an empty list.
     Nothing,
     /// The value of a register.
     Value(Value),
-    /// A list.
+    /// The elements of a list, oldest first.
     List(&'a [Value]),
 }
 
-/// All transactions of a history, in the order in which they began.
+/// All transactions of a history, in invocation order.
 #[derive(Debug, Clone, Default)]
 pub struct Transactions {
     pub(super) transactions: Vec<Transaction>,
     pub(super) steps: Vec<Packed>,
-    /// For each key the longest list that a read saw; empty for registers.
+    /// For each key, the longest list that a read observed; empty for registers.
     pub(super) lists: Vec<Vec<Value>>,
-    /// Lists that are not the begin of their key's.
+    /// Observed lists that are not a prefix of their key's longest list.
     pub(super) others: Vec<Box<[Value]>>,
-    /// The first element that was undone, for each other list that is a begin without such ones.
+    /// For each divergent list that is a prefix apart from aborted elements, the first such
+    /// element.
     pub(super) undone: FxHashMap<u32, Value>,
     keys: Texts,
     texts: Texts,
-    /// The largest difference between two readings of the clock at one instant.
+    /// The maximum difference between two clock readings taken at the same instant.
     pub(super) clock_error_ns: u64,
-    /// Whether registers and lists are known to be empty at first.
+    /// Whether all registers and lists are known to start empty.
     pub(super) begins_empty: bool,
-    /// The [session](super::times::sessions) of each transaction.
+    /// The [session](super::times::assign_sessions) of each transaction.
     pub(super) sessions: Vec<u32>,
-    /// What registers hold before any write, as it stands in the file, if it is not null.
+    /// The initial value of registers as written in the file, unless it is null.
     initial: Option<Box<str>>,
-    /// The value that stands for null where one is written.
+    /// The id that represents null, if null occurs as a value.
     null: Option<Value>,
-    /// All steps, where some are more than reads, writes and appends. The others are left out
-    /// above.
+    /// The complete operations, if the history has more than reads, writes and appends. The fields
+    /// above omit those other operations.
     pub(super) script: Option<Arc<Script>>,
 }
 
-/// Why a history cannot be judged as transactions. Lower case, without a full stop.
+/// Why a history cannot be checked as transactions. Messages are lower case, without a full stop.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refused {
     /// A key is both a register and a list.
     #[error("key `{0}` is used both as a register (write) and as a list (append)")]
     MixedKey(String),
-    /// A read saw something that its key cannot hold.
+    /// A read of a register returned a list.
     #[error(
         "a read of `{0}` returned a list, but the key is a register: it is written, never \
          appended to"
     )]
     ListInRegister(String),
-    /// A read saw something that its key cannot hold.
+    /// A read of a list returned a scalar value.
     #[error("a read of `{0}` did not return a list, although elements are appended to that key")]
     NoList(String),
-    /// More keys, values or parts than can be numbered.
+    /// The history has more keys, micro-operations or transactions than can be indexed.
     #[error("the history has too many keys, values or transactions to check")]
     TooMany,
 }
 
 impl Transactions {
-    /// How many there are.
+    /// Returns the number of transactions.
     pub fn len(&self) -> usize {
         self.transactions.len()
     }
 
-    /// Whether it holds no transaction.
+    /// Returns whether the history has no transactions.
     pub fn is_empty(&self) -> bool {
         self.transactions.is_empty()
     }
 
-    /// The transaction at this place.
+    /// Returns the transaction at `index` in invocation order.
     pub fn get(&self, place: usize) -> Option<&Transaction> {
         self.transactions.get(place)
     }
 
-    /// Whether a transaction has an increment.
+    /// Returns whether any transaction contains an increment.
     pub(crate) fn has_additions(&self) -> bool {
         self.script.as_ref().is_some_and(|script| script.has_additions())
     }
 
-    /// The same with the numbers that increments return as their results where they may also be
-    /// their steps, or without any result.
+    /// Resolves increments whose response could be either the delta or the counter's value. If
+    /// `results` is true, such responses are counter values; otherwise all increment responses are
+    /// ignored.
     pub fn with_additions_as(mut self, results: bool) -> Transactions {
         let Some(script) = &self.script else { return self };
         let script = if results { script.read_as(true) } else { Some(script.without_results()) };
@@ -194,13 +197,14 @@ impl Transactions {
         self
     }
 
-    /// The same where increments returned the numbers that they found; `None` if none returned one.
+    /// Returns a copy in which increments are taken to return the old value, like fetch-and-add.
+    /// Returns `None` if no increment returned a value.
     pub(super) fn with_found_numbers(&self) -> Option<Transactions> {
         let script = self.script.as_ref()?.with_found_numbers()?;
         Some(Transactions { script: Some(script.into()), ..self.clone() })
     }
 
-    /// Whether the transaction at this place has read something.
+    /// Returns whether the transaction at `index` contains a read.
     pub(crate) fn has_read(&self, place: usize) -> bool {
         let changes = |packed: &Packed| matches!(packed.step(), Step::Append(_) | Step::Write(_));
         !self.steps(place as u32).iter().all(changes)
@@ -215,50 +219,50 @@ impl Transactions {
         self.lists.len()
     }
 
-    /// The name of a key.
+    /// Returns the name under which `key` was interned.
     pub fn key_name(&self, key: Key) -> &str {
         self.keys.text(key.0)
     }
 
-    /// A value as it stands in the file.
+    /// Returns the text of a value as written in the file.
     pub fn value_text(&self, value: Value) -> String {
         match value.0.checked_sub(Value::TEXTS) {
-            // A null that is a value, where registers begin with another one.
+            // An explicit null, in a history whose registers have a non-null initial value.
             Some(place) if self.texts.text(place) == REAL_NULL => "null".to_owned(),
             Some(place) => self.texts.text(place).to_owned(),
             None => value.0.to_string(),
         }
     }
 
-    /// The values that stand for texts, with those.
+    /// Returns all interned values with their text.
     pub(super) fn text_values(&self) -> impl Iterator<Item = (Value, &str)> {
         (0..self.texts.len()).map(|place| (Value(Value::TEXTS | place), self.texts.text(place)))
     }
 
-    /// The value of a whole number, if somebody may have used it.
+    /// Returns the id of the integer `number`, if the history may contain it.
     pub(super) fn find_value(&self, number: &str) -> Option<Value> {
         let small = number.parse().ok().and_then(Value::small);
         small.or_else(|| self.texts.find(number).map(|place| Value(Value::TEXTS | place)))
     }
 
-    /// Whether this value is null, which registers hold before any write.
+    /// Returns whether `value` is null, the default initial value of a register.
     pub(super) fn is_null(&self, value: Value) -> bool {
         self.null == Some(value)
     }
 
-    /// Whether null is written to a register.
+    /// Returns whether any transaction writes null to a register.
     pub(super) fn writes_null(&self) -> bool {
         let is_it =
             |packed: &Packed| matches!(packed.step(), Step::Write(value) if self.is_null(value));
         self.null.is_some() && self.steps.iter().any(is_it)
     }
 
-    /// What a register holds before any write, in words.
+    /// Returns the initial value of registers as text for messages.
     pub(super) fn nothing_text(&self) -> &str {
         self.initial.as_deref().unwrap_or("nothing")
     }
 
-    /// The list that a read saw; `None` if it saw something else.
+    /// Returns the list that `op` observed, or `None` if `op` is not a list read.
     pub(super) fn list(&self, key: Key, step: Step) -> Option<&[Value]> {
         match step {
             Step::ReadFirst(length) => Some(&self.lists[key.0 as usize][..length as usize]),
@@ -269,25 +273,25 @@ impl Transactions {
     }
 }
 
-/// Takes transactions one by one.
+/// Builds a transaction history, one transaction at a time.
 #[derive(Debug, Clone, Default)]
 pub struct Builder {
     made: Transactions,
-    /// Where the parts of the next transaction begin.
+    /// Index of the first micro-operation of the transaction being built.
     begun: usize,
-    /// The client of each process that is not one of its own.
+    /// Maps a process to its client, where several processes share one client.
     clients: FxHashMap<u64, u64>,
 }
 
 impl Builder {
-    /// Nothing yet. The largest difference between two readings of the clock at one instant is
-    /// given.
+    /// Creates an empty builder. `clock_error_ns` is the maximum difference between two clock
+    /// readings taken at the same instant.
     pub fn new(clock_error_ns: u64) -> Builder {
         let made = Transactions { clock_error_ns, ..Transactions::default() };
         Builder { made, ..Builder::default() }
     }
 
-    /// Nothing yet, of the same store: its clock, and what it held before.
+    /// Creates an empty builder with the clock error and initial state of `history`.
     pub(super) fn like(all: &Transactions) -> Builder {
         let (begins_empty, initial) = (all.begins_empty, all.initial.clone());
         let made = Transactions { begins_empty, initial, ..Transactions::default() };
@@ -297,7 +301,7 @@ impl Builder {
         }
     }
 
-    /// The same, with the same numbers for keys and values.
+    /// Creates an empty builder with the settings and the key and value ids of `history`.
     pub(super) fn with_names_of(all: &Transactions) -> Builder {
         let mut builder = Builder::like(all);
         let (keys, texts) = (all.keys.clone(), all.texts.clone());
@@ -306,43 +310,41 @@ impl Builder {
         builder
     }
 
-    /// How many keys there are so far.
     pub(super) fn n_keys(&self) -> usize {
         self.made.n_keys()
     }
 
-    /// A value as it stands in the file.
+    /// Returns the text of a value as written in the file.
     pub(super) fn value_text(&self, value: Value) -> String {
         self.made.value_text(value)
     }
 
-    /// How many steps there are so far.
     pub(super) fn n_steps(&self) -> usize {
         self.made.steps.len()
     }
 
-    /// All steps, where some are more than those that this builder takes.
+    /// Attaches the complete operations of a history that has more than reads, writes and appends.
     pub(super) fn script(&mut self, script: Script) {
         self.made.script = Some(Arc::new(script));
     }
 
-    /// Says what registers hold before any write, as it stands in the file.
+    /// Sets the initial value of registers, as written in the file.
     pub(super) fn begins_with(&mut self, initial: &str) {
         self.made.initial = Some(initial.into());
     }
 
-    /// Says that one client is behind these two processes.
+    /// Records that `process` belongs to the same client as process `first`.
     pub(super) fn same_client(&mut self, process: u64, first: u64) {
         self.clients.insert(process, first);
     }
 
-    /// Says that registers and lists were empty before the first transaction. Otherwise a value
-    /// that nobody wrote may have been there before.
+    /// Declares that all registers and lists start empty. Otherwise, a value that no transaction
+    /// wrote may be an initial value.
     pub fn begins_empty(&mut self) {
         self.made.begins_empty = true;
     }
 
-    /// Whether one of these keys is a register that is written.
+    /// Returns whether any of `keys` is written as a register.
     pub(super) fn writes_any_of(&self, keys: &FxHashSet<Key>) -> bool {
         let is_it = |packed: &Packed| {
             matches!(packed.step(), Step::Write(_)) && keys.contains(&packed.key())
@@ -350,12 +352,12 @@ impl Builder {
         !keys.is_empty() && self.made.steps.iter().any(is_it)
     }
 
-    /// How many transactions were taken.
+    /// Returns the number of transactions added so far.
     pub(super) fn len(&self) -> usize {
         self.made.transactions.len()
     }
 
-    /// The key with this name.
+    /// Interns a key name.
     pub fn key(&mut self, name: &str) -> Key {
         let number = self.made.keys.number(name);
         if number as usize == self.made.lists.len() {
@@ -364,7 +366,7 @@ impl Builder {
         Key(number)
     }
 
-    /// The value with this text, which stands for a number if it is one.
+    /// Interns a value. Text that is a small decimal integer becomes that integer.
     pub fn value(&mut self, text: &str) -> Value {
         let is_plain = text.len() < 11
             && text.bytes().all(|byte| byte.is_ascii_digit())
@@ -377,28 +379,29 @@ impl Builder {
         value
     }
 
-    /// A value with this text that differs from all others, even from those with the same text.
+    /// Returns a new value with this text that is distinct from all others, even those of equal
+    /// text.
     pub(super) fn another_value(&mut self, text: &str) -> Value {
         Value(Value::TEXTS | self.made.texts.another(text))
     }
 
-    /// The value that stands for one of other transactions. It is to be asked for once: two values
-    /// may have one text.
+    /// Copies a value from another history. Call this once per value: each call may return a new
+    /// id, since distinct values can have the same text.
     pub(super) fn value_of(&mut self, all: &Transactions, value: Value) -> Value {
         if value.0 < Value::TEXTS { value } else { self.another_value(&all.value_text(value)) }
     }
 
-    /// An element is put at the end of a list.
+    /// Adds a list append to the current transaction.
     pub fn append(&mut self, key: Key, value: Value) {
         self.made.steps.push(Packed::new(key, Step::Append(value)));
     }
 
-    /// A register is written.
+    /// Adds a register write to the current transaction.
     pub fn write(&mut self, key: Key, value: Value) {
         self.made.steps.push(Packed::new(key, Step::Write(value)));
     }
 
-    /// A key is read.
+    /// Adds a read and its result to the current transaction.
     pub fn read(&mut self, key: Key, seen: Seen<'_>) {
         let step = match seen {
             Seen::Nothing => Step::ReadNothing,
@@ -419,8 +422,9 @@ impl Builder {
         Step::ReadFirst(list.len() as u32)
     }
 
-    /// Ends a transaction, which did what was said since the last one ended. Of one that is not
-    /// known to have happened only its writes and appends are asked for.
+    /// Completes the current transaction, which consists of the micro-operations added since the
+    /// last call. For a transaction that is not known to have committed, add only writes and
+    /// appends.
     pub fn end(&mut self, transaction: Ended) {
         let steps = [self.begun, self.made.steps.len()].map(|place| place as u32);
         self.begun = self.made.steps.len();
@@ -436,10 +440,10 @@ impl Builder {
         });
     }
 
-    /// All of them.
+    /// Returns the finished history.
     ///
     /// # Errors
-    /// If a key is not one kind of object, or there are too many of something.
+    /// Fails if a key is used as both a register and a list, or if the history is too large.
     pub fn finish(mut self) -> Result<Transactions, Refused> {
         let made = &mut self.made;
         let numbered = u32::MAX as usize / 4;
@@ -449,7 +453,7 @@ impl Builder {
         {
             return Err(Refused::TooMany);
         }
-        // They may come in the order of their ends. At equal times the first line is first.
+        // Transactions may be added in completion order. Line numbers break ties in time.
         made.transactions.sort_by_key(|one| (one.invoked_ns, one.lines[0]));
         made.sessions = sessions(&made.transactions, &self.clients);
         made.check_kinds()?;
@@ -458,17 +462,17 @@ impl Builder {
     }
 }
 
-/// How a transaction ended, for [`Builder::end`].
+/// The process, times and outcome of a transaction, for [`TxnHistoryBuilder::end`].
 #[derive(Debug, Clone, Copy)]
 pub struct Ended {
-    /// The client that asked for it.
+    /// The process that invoked the transaction.
     pub process: u64,
-    /// When it began.
+    /// Invocation time.
     pub invoked_ns: u64,
-    /// When it ended; it does not matter for one of unknown outcome.
+    /// Completion time; ignored if the outcome is unknown.
     pub returned_ns: u64,
-    /// The lines of its begin and of its end, counted from 1; 0 for a missing one.
+    /// The 1-based line numbers of the invocation and the completion; 0 for a missing line.
     pub lines: [u32; 2],
-    /// How it ended.
+    /// Whether the transaction committed, aborted or is indeterminate.
     pub outcome: Outcome,
 }

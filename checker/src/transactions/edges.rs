@@ -1,16 +1,15 @@
-//! Which transactions must come before which others, for one level.
+//! Builds the dependency graph of one isolation level.
 //!
-//! Up to causal consistency, and for serializability, a transaction is one point. For the levels
-//! between, its snapshot and its end are two points: it reads at the first and writes at the
-//! second. Then every rule of these levels is an order of two points, and a circle breaks the
-//! level:
+//! Up to causal consistency, and for serializability, a transaction is one vertex. For the levels
+//! in between it is two: it reads at its snapshot vertex and writes at its end (commit) vertex.
+//! Every rule of these levels then becomes an edge, and a cycle violates the level:
 //!
-//! | | one point | prefix | snapshot isolation |
+//! | | one vertex | prefix | snapshot isolation |
 //! |---|---|---|---|
-//! | b read from a | a → b | end a → snapshot b | end a → snapshot b |
-//! | b overwrote a | a → b | end a → end b | end a → snapshot b |
-//! | a missed b | a → b | snapshot a → end b | snapshot a → end b |
-//! | b began after a | a → b | end a → snapshot b | end a → snapshot b |
+//! | wr | a → b | end a → snapshot b | end a → snapshot b |
+//! | ww | a → b | end a → end b | end a → snapshot b |
+//! | rw | a → b | snapshot a → end b | snapshot a → end b |
+//! | session, real time | a → b | end a → snapshot b | end a → snapshot b |
 
 use super::data::Key;
 use super::facts::{Facts, INITIAL, LOOSE};
@@ -18,21 +17,21 @@ use super::graph::{Graph, Why};
 use super::level::{Isolation, Level, Order};
 use super::times::NONE;
 
-/// With more versions than this in any order, who comes before all of them is told by helping
-/// points, not by an edge to each.
+/// If a key has more unordered versions than this, rw edges reach them through auxiliary fan-out
+/// vertices instead of one edge per version.
 const DIRECT: usize = 8;
 
-/// The points of a level's graph: those of transactions, then helping ones.
+/// The vertex numbering of a level's dependency graph: transactions first, then auxiliary vertices.
 pub(super) struct Points<'f, 'a> {
     pub(super) facts: &'f Facts<'a>,
     pub(super) level: Level,
-    /// Whether a transaction has two points.
+    /// Whether each transaction has separate snapshot and commit vertices.
     pub(super) split: bool,
-    /// The first helping point of each key with many loose versions.
+    /// The first fan-out vertex of each key; only used for keys with many unordered versions.
     fans: Vec<u32>,
     first_moment: u32,
     n_points: u32,
-    /// Transactions whose times do not count; empty if all do.
+    /// Marks the transactions that get no real-time edges; empty if all get them.
     timeless: Vec<bool>,
 }
 
@@ -58,9 +57,9 @@ impl<'f, 'a> Points<'f, 'a> {
         Points { facts, level, split, fans, first_moment, n_points, timeless: Vec::new() }
     }
 
-    /// The same level in real time, except for transactions that real time alone leads into a
-    /// circle. An order that keeps this keeps the level, and is found much sooner: where a store
-    /// answers in time nearly always, so do its transactions.
+    /// Returns the layout with real-time edges added, except for transactions that those edges
+    /// would put on a cycle. An order for this graph also satisfies the original level and is found
+    /// much faster, because most stores nearly always respect real time.
     pub(super) fn in_time(&self) -> Points<'f, 'a> {
         let level = Level { order: Order::RealTime, ..self.level };
         let mut points = Points::of(self.facts, level);
@@ -74,25 +73,25 @@ impl<'f, 'a> Points<'f, 'a> {
         points
     }
 
-    /// Where a transaction reads.
+    /// Returns the vertex at which a transaction reads.
     pub(super) fn begin(&self, transaction: u32) -> u32 {
         if self.split { 2 * transaction } else { transaction }
     }
 
-    /// Where it writes.
+    /// Returns the vertex at which a transaction's writes take effect.
     pub(super) fn end(&self, transaction: u32) -> u32 {
         if self.split { 2 * transaction + 1 } else { transaction }
     }
 
-    /// The transaction of a point; `None` for a helping one.
+    /// Returns the transaction that owns `vertex`, or `None` for an auxiliary vertex.
     pub(super) fn transaction(&self, point: u32) -> Option<u32> {
         let transaction = if self.split { point / 2 } else { point };
         (transaction < self.facts.len() as u32).then_some(transaction)
     }
 
-    /// The keys whose versions may stand in several orders, where the order matters. Nobody read
-    /// the loose versions of a list, so only the rule of two writers at the same time asks for
-    /// theirs.
+    /// Returns the keys whose version order is unknown and matters to the level. No read observed
+    /// the unordered versions of a list, so their order matters only for the write conflict rule of
+    /// snapshot isolation.
     pub(super) fn open_keys(&self) -> impl Iterator<Item = Key> {
         let is_snapshot = self.level.isolation == Isolation::SnapshotIsolation;
         let keys = (0..self.facts.keys.len() as u32).map(Key);
@@ -113,7 +112,7 @@ impl<'f, 'a> Points<'f, 'a> {
         })
     }
 
-    /// Only who sees whom: by reads, and by the order outside.
+    /// Builds the visibility graph, which has only wr, session and real-time edges.
     pub(super) fn sight(&self) -> Graph {
         Graph::of(self.n_points as usize, |add| {
             self.outer_order(add);
@@ -224,15 +223,14 @@ impl<'f, 'a> Points<'f, 'a> {
         }
     }
 
-    /// Two rows of helping points: the first leads to all later loose versions, the second to all
-    /// earlier ones.
+    /// Returns the first fan-out vertex of `key`, if it has any. They form two chains: one reaches
+    /// all later unordered versions, the other all earlier ones.
     fn fan(&self, key: Key) -> Option<u32> {
         let fan = self.fans.get(key.0 as usize)?;
         (self.facts.loose(key).len() > DIRECT).then_some(*fan)
     }
 
-    /// Helping points that lead to all later loose versions of a key, each with the transaction
-    /// that is the first of them.
+    /// Returns each vertex of the forward fan-out chains with the first writer that it reaches.
     pub(super) fn fan_rows(&self) -> impl Iterator<Item = (u32, u32)> {
         (0..self.fans.len() as u32).map(Key).flat_map(move |key| {
             let fan = self.fan(key).into_iter();
@@ -241,7 +239,8 @@ impl<'f, 'a> Points<'f, 'a> {
         })
     }
 
-    /// The reader comes before the writer of the next version.
+    /// Adds rw edges from `reader` to the writers of the versions that may directly follow
+    /// `version`.
     fn missed(&self, reader: u32, key: Key, version: u32, add: &mut dyn FnMut(u32, u32, Why)) {
         let facts = self.facts;
         let mut before = |writer: u32| {
@@ -287,8 +286,8 @@ impl<'f, 'a> Points<'f, 'a> {
     }
 }
 
-/// The first wrote a key before the second, since the reader saw the first and read the key from
-/// the second.
+/// An inferred ww dependency: `first` wrote `key` before `second`, because `first` is visible to
+/// `reader`, which read the key from `second`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Forced {
     pub(super) first: u32,

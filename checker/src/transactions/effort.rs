@@ -1,15 +1,15 @@
-//! What judging may still cost.
+//! Bounds the work of a search and polls for cancellation.
 
-/// Asks the caller whether to stop: true means yes.
+/// An optional callback that returns true when the caller wants the check to stop.
 pub(super) type Stop<'a> = Option<&'a (dyn Fn() -> bool + Sync)>;
 
-/// Steps between two questions whether to stop. Tests have small histories, and stop everywhere.
+/// Steps between two polls of the stop callback. Tests poll often, as their histories are small.
 const ASKED_EVERY: u64 = if cfg!(test) { 4 } else { 1 << 12 };
 
-/// Steps that are left, of a search that the caller may end.
+/// The remaining steps of a search that the caller can also cancel.
 pub(super) struct Effort<'a> {
     pub(super) left: u64,
-    /// The steps that are left when the caller is asked next.
+    /// The value of `remaining` at which the stop callback is next polled.
     ask_at: u64,
     pub(super) stop: Stop<'a>,
 }
@@ -19,17 +19,16 @@ impl<'a> Effort<'a> {
         Effort { left: steps, ask_at: steps, stop }
     }
 
-    /// As many steps as it takes.
     pub(super) fn endless() -> Effort<'static> {
         Effort::of(u64::MAX, None)
     }
 
-    /// So many of these steps at most. What they cost is to be spent here as well.
+    /// Returns a separate budget of at most `steps`. The caller must charge its use to this budget.
     pub(super) fn up_to(&self, steps: u64) -> Effort<'a> {
         Effort::of(steps.min(self.left), self.stop)
     }
 
-    /// Whether nothing is left, or the caller wants no more answers. That is asked at once.
+    /// Polls the stop callback and returns whether the budget is used up or cancelled.
     pub(super) fn is_over(&mut self) -> bool {
         if self.stop.is_some_and(|stop| stop()) {
             self.left = 0;
@@ -37,7 +36,7 @@ impl<'a> Effort<'a> {
         self.left == 0
     }
 
-    /// `None` if it is more than is left, or the caller wants no more answers.
+    /// Deducts `steps`. Returns `None` if too few remain or the caller has cancelled.
     pub(super) fn spend(&mut self, steps: u64) -> Option<()> {
         self.left = self.left.checked_sub(steps)?;
         if self.left <= self.ask_at {

@@ -1,4 +1,4 @@
-//! The elements of the lists that were read, each with who appended it.
+//! Maps each element of the longest observed lists to the transaction that appended it.
 
 use rustc_hash::FxHashMap;
 
@@ -9,18 +9,18 @@ use super::writers::{Found, Writer, Writers};
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Element {
     Written(Writer),
-    /// Nobody appended it.
+    /// No transaction appended the element.
     Unwritten,
 }
 
 pub(super) struct Elements {
     begins: Vec<u32>,
     elements: Vec<Element>,
-    /// The first element of each key whose transaction failed, and that transaction.
+    /// For each key, the position and the writer of the first element from an aborted transaction.
     undone: Vec<Option<(u32, u32)>>,
-    /// How many elements at the begin of each list nobody appended.
+    /// For each key, the number of leading elements that no transaction appended.
     n_unwritten: Vec<u32>,
-    /// The first element of a list that had stood there before, and was not appended once more.
+    /// For each key, the position of the first element that occurs more often than it was appended.
     doubled: FxHashMap<Key, u32>,
 }
 
@@ -33,7 +33,7 @@ impl Elements {
             n_unwritten: vec![0; all.n_keys()],
             doubled: FxHashMap::default(),
         };
-        // Whether the element of each append was met.
+        // Whether each append has been matched to a list element.
         let mut is_met = vec![false; writers.len()];
         for (number, list) in (0_u32..).zip(&all.lists) {
             let begin = found.elements.len();
@@ -66,7 +66,7 @@ impl Elements {
                 return Ok(Element::Unwritten);
             }
         };
-        // A failed append of the same value may have taken effect, too.
+        // An aborted append of the same value may also have taken effect.
         let is_it = |place: &usize| writers.at(*place) == writer;
         let others = places.clone().filter(|place| !is_it(place));
         let Some(new) = places.filter(is_it).chain(others).find(|place| !is_met[*place]) else {
@@ -90,7 +90,7 @@ impl Elements {
         &self.elements[self.begins[place] as usize..self.begins[place + 1] as usize]
     }
 
-    /// The place of the first element whose transaction failed, and that transaction.
+    /// Returns the position and the writer of the first element from an aborted transaction.
     pub(super) fn undone(&self, key: Key) -> Option<(usize, u32)> {
         self.undone[key.0 as usize].map(|(place, writer)| (place as usize, writer))
     }
@@ -99,7 +99,7 @@ impl Elements {
         self.n_unwritten[key.0 as usize] as usize
     }
 
-    /// The place of the first element that stands in the list once more than it was appended.
+    /// Returns the position of the first element that occurs more often than it was appended.
     pub(super) fn doubled(&self, key: Key) -> Option<usize> {
         self.doubled.get(&key).map(|&place| place as usize)
     }

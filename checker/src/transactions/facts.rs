@@ -1,10 +1,10 @@
-//! What a history says for certain: who happened, which write each read saw, and what is known of
-//! the order in which a key was written.
+//! Infers what a history establishes for certain: which transactions committed, which write each
+//! read observed, and the known part of each key's version order.
 //!
-//! Lists and registers become the same here. A *version* of a key is what one transaction left
-//! there. A list shows the order of its versions to its readers; those that nobody read come
-//! later, in any order. A register shows one version only, so its order is open, unless every writer
-//! had read the version before.
+//! Lists and registers are treated alike from here on. A *version* of a key is the state that one
+//! transaction left in it. List reads reveal the version order; versions that no read observed come
+//! later, in any order. A register read shows only one version, so a register's order is unknown
+//! unless every writer read the preceding version.
 
 use rustc_hash::FxHashMap;
 
@@ -14,41 +14,41 @@ use super::fault::{Fault, Faults};
 use super::times::Times;
 use super::writers::{Found, Writers};
 
-/// What a key holds before any write.
+/// The version id of a key's state before any write.
 pub(super) const INITIAL: u32 = u32::MAX;
 
-/// The place of a version whose order is not known.
+/// The rank of a version whose position in the version order is unknown.
 pub(super) const LOOSE: u32 = u32::MAX;
 
-/// What one transaction left in a key.
+/// The state that one transaction left in one key.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Version {
     pub(super) transaction: u32,
     pub(super) key: Key,
-    /// Its place in the known order, or [`LOOSE`].
+    /// Position in the key's version order, or [`UNORDERED`].
     pub(super) place: u32,
 }
 
-/// A transaction saw this version of a key, which is not its own.
+/// A read of a version that the reading transaction did not write itself.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Read {
     pub(super) key: Key,
     pub(super) version: u32,
 }
 
-/// The versions of a key: first those whose order is known.
+/// The range of one key's versions in `TxnFacts::order`. Versions of known rank come first.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct KeyOrder {
     pub(super) begin: u32,
     pub(super) end: u32,
     pub(super) n_known: u32,
-    /// Whether the order is known because each writer read the version before, which says something
-    /// only of levels that forbid to read from later transactions.
+    /// Whether the order was inferred from each writer reading the preceding version. That is sound
+    /// only for levels that forbid reading from later transactions.
     pub(super) by_reads: bool,
     pub(super) is_list: bool,
 }
 
-/// A value that nobody wrote and that may have been there before the first transaction.
+/// A read of a value that no transaction wrote, which may be the key's initial value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Before {
     pub(super) reader: u32,
@@ -56,17 +56,18 @@ pub(super) struct Before {
     pub(super) value: Value,
 }
 
-/// Two transactions wrote the same value, and somebody read it.
+/// The error for a value that was read and that two transactions wrote to the same key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct WrittenTwice {
     pub(super) key: Key,
     pub(super) value: Value,
 }
 
+/// The versions, reads and orders that a history establishes regardless of the isolation level.
 pub(super) struct Facts<'a> {
     pub(super) all: &'a Transactions,
-    /// Who happened: all that succeeded, and others of which somebody saw a write. A transaction of
-    /// unknown outcome that nobody saw is left out, since it may not have happened.
+    /// Whether each transaction committed: it succeeded, or its outcome is unknown and one of its
+    /// writes was observed. Other indeterminate transactions are treated as aborted.
     pub(super) committed: Vec<bool>,
     pub(super) versions: Vec<Version>,
     first_version: Vec<u32>,
@@ -74,18 +75,18 @@ pub(super) struct Facts<'a> {
     pub(super) first_read: Vec<u32>,
     pub(super) keys: Vec<KeyOrder>,
     pub(super) order: Vec<u32>,
-    /// For each version the next one, if its writer had read it; else [`INITIAL`].
+    /// For each version, the version written by a transaction that read it; otherwise [`INITIAL`].
     pub(super) followers: Vec<u32>,
     pub(super) times: Times,
     pub(super) faults: Faults,
     pub(super) before: Option<Before>,
-    /// Lists of which somebody read less than what would have been there before, and who.
+    /// For each list, a reader that observed fewer elements than its presumed initial contents.
     pub(super) before_is_refuted: FxHashMap<Key, u32>,
-    /// Asked from time to time: whether to give up. What is open then stays unknown.
+    /// Polled periodically for cancellation. Levels undecided at that point stay unknown.
     pub(super) stop: Option<&'a (dyn Fn() -> bool + Sync)>,
 }
 
-/// A read, and what its transaction had done to the key by then.
+/// A read together with its transaction's earlier writes to the same key.
 #[derive(Clone, Copy)]
 struct Reading {
     transaction: u32,
@@ -93,7 +94,7 @@ struct Reading {
     own: Own,
 }
 
-/// What the transaction that is looked at has done to a key.
+/// The writes that the current transaction has made to one key so far.
 #[derive(Clone, Copy)]
 struct Own {
     transaction: u32,
@@ -108,8 +109,10 @@ impl Default for Own {
 }
 
 impl<'a> Facts<'a> {
+    /// Analyses a history.
+    ///
     /// # Errors
-    /// If it cannot be said which write a read saw.
+    /// Fails if a read could have observed more than one write.
     pub(super) fn of(all: &'a Transactions) -> Result<Facts<'a>, WrittenTwice> {
         let writers = Writers::of(all);
         let elements = Elements::of(all, &writers)?;
@@ -142,18 +145,18 @@ impl<'a> Facts<'a> {
         self.all.len()
     }
 
-    /// Whether the caller wants no more answers.
+    /// Returns whether the caller has cancelled the check.
     pub(super) fn is_stopped(&self) -> bool {
         self.stop.is_some_and(|stop| stop())
     }
 
-    /// The versions that a transaction left, by number.
+    /// Returns the ids of the versions that `transaction` wrote.
     pub(super) fn versions_of(&self, transaction: u32) -> std::ops::Range<u32> {
         let place = transaction as usize;
         self.first_version[place]..self.first_version[place + 1]
     }
 
-    /// The version of a key that a transaction left.
+    /// Returns the id of the version of `key` that `transaction` wrote, if any.
     pub(super) fn version_of(&self, transaction: u32, key: Key) -> Option<u32> {
         let range = self.versions_of(transaction);
         let versions = &self.versions[range.start as usize..range.end as usize];
@@ -166,19 +169,19 @@ impl<'a> Facts<'a> {
         &self.reads[self.first_read[place] as usize..self.first_read[place + 1] as usize]
     }
 
-    /// The versions of a key whose order is known, the first one first.
+    /// Returns the versions of `key` whose order is known, oldest first.
     pub(super) fn known(&self, key: Key) -> &[u32] {
         let order = self.keys[key.0 as usize];
         &self.order[order.begin as usize..(order.begin + order.n_known) as usize]
     }
 
-    /// The versions of a key that come later than those, in any order.
+    /// Returns the versions of `key` that follow the ordered ones in an unknown order.
     pub(super) fn loose(&self, key: Key) -> &[u32] {
         let order = self.keys[key.0 as usize];
         &self.order[(order.begin + order.n_known) as usize..order.end as usize]
     }
 
-    /// The transaction that left a version; `None` for [`INITIAL`].
+    /// Returns the transaction that wrote `version`, or `None` for [`INITIAL`].
     pub(super) fn writer(&self, version: u32) -> Option<u32> {
         self.versions.get(version as usize).map(|version| version.transaction)
     }
@@ -247,8 +250,8 @@ impl<'a> Facts<'a> {
         self.judge_unwritten(&unwritten);
     }
 
-    /// The version that a read of a register saw, or of a list that was always empty; `None` for its
-    /// own.
+    /// Returns the version observed by a read of a register or of an always-empty list, or `None`
+    /// if the transaction read its own write.
     fn read_register(
         &mut self,
         reading: Reading,
@@ -273,7 +276,7 @@ impl<'a> Facts<'a> {
         }
         let writer = match writers.find(self.all, key, value) {
             Found::One(writer) => writer,
-            // Several writers were refused before.
+            // A value with several writers was already rejected as a `DuplicateWrite`.
             Found::Nobody | Found::Several => {
                 unwritten.push(Before { reader, key, value });
                 return Ok(Some(INITIAL));
@@ -291,7 +294,7 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// The version that a read of a list saw, without the reader's own elements.
+    /// Returns the version that a list read observed, ignoring the reader's own appends.
     fn read_list(
         &mut self,
         reading: Reading,
@@ -345,7 +348,7 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// What is wrong with a list that is not the begin of its key's.
+    /// Returns the anomaly of a read whose list is not a prefix of the key's longest list.
     fn odd_list(&self, reader: u32, key: Key, place: u32, writers: &Writers) -> Fault {
         let list = &self.all.others[place as usize];
         if let Some(value) = writers.doubled(key, list) {
@@ -370,14 +373,14 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// Decides whether what nobody wrote to registers may have been there before: one value for each
-    /// key, and no read that found nothing.
+    /// Decides whether register values that no transaction wrote can be initial values. That
+    /// requires a single such value per key and no read of null.
     fn judge_unwritten(&mut self, unwritten: &[Before]) {
         if unwritten.is_empty() {
             return;
         }
         let mut first: FxHashMap<Key, Before> = FxHashMap::default();
-        // Who saw something else there.
+        // For each key, a transaction that observed a different initial state.
         let mut refuted: FxHashMap<Key, u32> = FxHashMap::default();
         for &found in unwritten {
             if first.entry(found.key).or_insert(found).value != found.value {
@@ -396,7 +399,7 @@ impl<'a> Facts<'a> {
             let Before { reader, key, value } = found;
             let other = match refuted.get(&key) {
                 _ if self.all.begins_empty => reader,
-                // The first value is refuted by the second, and that one by the first.
+                // Two different candidate values refute each other.
                 Some(_) if first[&key].value != value => first[&key].reader,
                 Some(&other) => other,
                 None => {
@@ -409,7 +412,7 @@ impl<'a> Facts<'a> {
     }
 }
 
-/// Who happened.
+/// Returns whether each transaction committed: it succeeded, or is indeterminate and was observed.
 fn committed(
     all: &Transactions,
     writers: &Writers,

@@ -1,40 +1,40 @@
-//! What is wrong without any order of transactions: a read or a list is enough to see it.
+//! Anomalies that show directly in a read or a list, without any search for dependency cycles.
 
 use super::data::{Key, Value};
 use super::level::Isolation;
 
-/// Transactions are given by their places.
+/// An anomaly that needs no cycle search. Transactions are identified by their index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// A read saw what nobody wrote. It was not there before the first transaction either, since
-    /// another one saw something else; that is the reader itself if no other one is needed.
+    /// A read observed a value that no transaction wrote. It is not an initial value either,
+    /// because `other` observed something else; `other` is `reader` if no second one is needed.
     NeverWritten { reader: u32, other: u32, key: Key, value: Value },
-    /// A list held an element once more than it was appended.
+    /// A list contained an element more often than it was appended.
     Doubled { reader: u32, key: Key, value: Value },
-    /// Two reads of a list cannot both be right, whatever was appended when.
+    /// Two reads of a list are incompatible with every order of the appends.
     Disagree { reader: u32, key: Key },
-    /// The appends of two transactions to one list are mixed up, or of one in another order.
+    /// The appends of two transactions are interleaved, or those of one are reordered.
     Mixed { reader: u32, key: Key, value: Value, one: u32, other: u32 },
-    /// A read saw a write of a transaction that failed.
+    /// A read observed a write of an aborted transaction (G1a).
     Undone { reader: u32, writer: u32, key: Key, value: Value },
-    /// A read saw a write that its transaction replaced.
+    /// A read observed a write that its transaction later overwrote (G1b).
     Intermediate { reader: u32, writer: u32, key: Key, value: Value },
-    /// A read missed what its own transaction had written.
+    /// A read missed an earlier write of its own transaction.
     OwnMissed { reader: u32, key: Key },
-    /// A read saw what its own transaction wrote later.
+    /// A read observed a later write of its own transaction.
     Future { reader: u32, key: Key, value: Value },
     /// Two transactions read the same version of a key, and both wrote the key.
     LostUpdate { key: Key, version: u32, one: u32, other: u32 },
 }
 
-/// How many kinds of faults there are.
+/// Number of variants of `DirectAnomaly`.
 const KINDS: usize = 9;
 
-/// How many faults of each kind are kept; the others are counted.
+/// Maximum number of anomalies stored per kind; the rest are only counted.
 const KEPT: usize = 3;
 
 impl Fault {
-    /// The weakest isolation that does not allow it.
+    /// Returns the weakest isolation that forbids this anomaly.
     pub(super) fn refutes(&self) -> Isolation {
         match self {
             Fault::NeverWritten { .. }
@@ -49,7 +49,7 @@ impl Fault {
         }
     }
 
-    /// The key that it is about.
+    /// Returns the key on which the anomaly occurred.
     pub(super) fn key(&self) -> Key {
         match self {
             Fault::NeverWritten { key, .. }
@@ -79,7 +79,7 @@ impl Fault {
     }
 }
 
-/// All faults of a history.
+/// The direct anomalies of a history: a count and a few examples per kind.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Faults {
     kept: [Vec<Fault>; KINDS],
@@ -95,20 +95,20 @@ impl Faults {
         }
     }
 
-    /// Whether somebody read what was undone or replaced.
+    /// Returns whether there is an aborted or intermediate read (G1a or G1b).
     pub(super) fn has_dirty_reads(&self) -> bool {
         let is_dirty =
             |fault: &Fault| matches!(fault, Fault::Undone { .. } | Fault::Intermediate { .. });
         self.kept.iter().flatten().any(is_dirty)
     }
 
-    /// The weakest isolation that is refuted by a fault.
+    /// Returns the weakest isolation that any recorded anomaly violates.
     pub(super) fn weakest_refuted(&self) -> Option<Isolation> {
         self.kept.iter().flatten().map(Fault::refutes).min()
     }
 
-    /// The first fault of each kind that refutes this isolation and no weaker one, with how many
-    /// there are.
+    /// Returns the first example and the count of each kind whose weakest violated isolation is
+    /// `isolation`.
     pub(super) fn refuting(&self, isolation: Isolation) -> impl Iterator<Item = (Fault, usize)> {
         self.kept
             .iter()

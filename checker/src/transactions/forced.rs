@@ -11,10 +11,10 @@ use super::level::{Isolation, Level, Order};
 use super::open::script::did_before;
 use super::start::starts;
 
-/// Orders of two writers that are tried both ways, where nothing forces one.
+/// Maximum number of case splits on the order of two writers that no rule orders.
 const GUESSES_MAX: u32 = 10_000;
 
-/// Whether no order of commits keeps the level. `false` proves nothing.
+/// Returns true if no commit order satisfies `level`. A result of `false` is inconclusive.
 pub(super) fn has_cycle(all: &Transactions, level: Level) -> bool {
     let rules = Rules::of(all, level);
     let mut before = rules.sees.clone();
@@ -22,7 +22,7 @@ pub(super) fn has_cycle(all: &Transactions, level: Level) -> bool {
     rules.refute(before, &mut GUESSES_MAX.clone())
 }
 
-/// Pairs of transactions, one row of bits for each first one.
+/// A binary relation on transactions, stored as a bit matrix.
 #[derive(Clone)]
 struct Pairs(Vec<Vec<u64>>);
 
@@ -39,7 +39,6 @@ impl Pairs {
         self.0[first][second / 64] |= 1 << (second % 64);
     }
 
-    /// With all pairs that a chain of them joins.
     fn closed(mut self) -> Pairs {
         for middle in 0..self.0.len() {
             let behind = self.0[middle].clone();
@@ -53,25 +52,25 @@ impl Pairs {
     }
 }
 
-/// A read of what another transaction left, or of what was there at first.
+/// A read from another transaction or, if `writer` is `None`, from the initial state.
 struct Read {
     reader: usize,
     key: Key,
     writer: Option<usize>,
 }
 
-/// What the reads of a history say.
+/// The constraints that a history's reads put on its commit order.
 struct Rules {
     isolation: Isolation,
-    /// In the order of the steps.
+    /// All reads, in program order.
     reads: Vec<Read>,
-    /// Who certainly wrote each key.
+    /// The committed writers of each key.
     writers: FxHashMap<Key, Vec<usize>>,
-    /// The second read from the first, or comes after it by the order of the level.
+    /// Direct visibility: wr edges, plus the session or real-time order that the level requires.
     sees: Pairs,
-    /// The same through others, too.
+    /// The transitive closure of `visible`.
     causes: Pairs,
-    /// Appends in the order that lists show.
+    /// The ww edges that list reads reveal.
     in_lists: Vec<(usize, usize)>,
 }
 
@@ -111,7 +110,7 @@ impl Rules {
         Rules { isolation: level.isolation, reads, writers, sees, causes, in_lists }
     }
 
-    /// Whether every order with these pairs breaks the level.
+    /// Returns whether every commit order that extends `precedes` violates the level.
     fn refute(&self, mut before: Pairs, guesses: &mut u32) -> bool {
         let n = before.0.len();
         loop {
@@ -141,8 +140,8 @@ impl Rules {
         })
     }
 
-    /// What follows if no read misses a write that the level shows to it. `None` if one that saw
-    /// nothing does.
+    /// Derives the order constraints that keep each read from missing a visible write. Returns
+    /// `None` if a read of the initial state misses one.
     fn forced(&self, before: &Pairs) -> Option<Vec<(usize, usize)>> {
         let mut forced = Vec::new();
         for (number, &Read { reader, key, writer }) in self.reads.iter().enumerate() {
@@ -154,7 +153,8 @@ impl Rules {
                 if writer.is_some_and(|writer| !before.has(writer, other)) {
                     continue;
                 }
-                // The other write is the newer one, so the reader's snapshot ends before it.
+                // The other write is newer than the version read, so it must follow the reader's
+                // snapshot.
                 if self.isolation > Isolation::SnapshotIsolation {
                     forced.push((reader, other));
                 } else if self.isolation >= Isolation::Prefix {
@@ -170,7 +170,7 @@ impl Rules {
         Some(forced)
     }
 
-    /// Whether the level shows the writes of a transaction to the read of this number.
+    /// Returns whether the level makes the writes of `other` visible to the read at `read_index`.
     fn shows(&self, before: &Pairs, number: usize, other: usize) -> bool {
         let reader = self.reads[number].reader;
         match self.isolation {
@@ -189,7 +189,7 @@ impl Rules {
         }
     }
 
-    /// Transactions with which the snapshot of a reader may end.
+    /// Returns the transactions that the snapshot of `reader` must include.
     fn in_snapshot(&self, before: &Pairs, reader: usize) -> impl Iterator<Item = usize> {
         let has_rivals = self.isolation == Isolation::SnapshotIsolation;
         let rivals = has_rivals.then(|| self.rivals(reader)).into_iter().flatten();
@@ -197,14 +197,14 @@ impl Rules {
         seen.chain(rivals.filter(move |&rival| before.has(rival, reader)))
     }
 
-    /// Those that write a key that this transaction writes, too.
+    /// Returns the other transactions that write a key that `txn` writes.
     fn rivals(&self, place: usize) -> impl Iterator<Item = usize> {
         let shared = self.writers.values().filter(move |writers| writers.contains(&place));
         shared.flatten().copied().filter(move |&rival| rival != place)
     }
 }
 
-/// Each write and append: by whom, to what, of what.
+/// Returns the transaction, key and value of every write and append.
 fn changes(all: &Transactions) -> impl Iterator<Item = (usize, Key, Value)> {
     (0..all.len()).flat_map(|place| {
         all.steps(place as u32).iter().filter_map(move |packed| match packed.step() {
@@ -214,10 +214,11 @@ fn changes(all: &Transactions) -> impl Iterator<Item = (usize, Key, Value)> {
     })
 }
 
-/// What the reads saw. Those that one write does not explain are left out, which asks for less.
+/// The reads of a history with their writers. Reads without a unique writer are omitted, which only
+/// weakens the constraints.
 struct Seen {
     reads: Vec<Read>,
-    /// Who appended the elements of each list that was read.
+    /// For each list read, the transactions that appended its elements, in order.
     lists: Vec<(Key, Vec<usize>)>,
     happened: Vec<bool>,
 }

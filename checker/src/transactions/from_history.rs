@@ -11,14 +11,14 @@ use crate::history::operation::Operation;
 use crate::history::values::ValueId;
 use crate::sorting::LightSort as _;
 
-/// The transactions of a history; `None` if it has other operations, or none. `begins_empty` says that
-/// the store was empty before them.
+/// Returns the transactions of `history`, or `None` if it is empty or has other operations.
+/// `starts_empty` declares that the store was initially empty.
 pub fn of_history(history: &History, begins_empty: bool) -> Option<Result<Transactions, Refused>> {
     let is_txn = |operation| history.function(operation) == "txn";
     if history.operations.is_empty() || !history.operations.iter().all(is_txn) {
         return None;
     }
-    // A register may hold a list. A key that was only read is a list where a read says so.
+    // A register may hold a list value. A key that is only read is a list if a read returns one.
     let mut written: FxHashSet<String> = FxHashSet::default();
     let mut is_usual = true;
     for operation in &history.operations {
@@ -73,7 +73,7 @@ pub fn of_history(history: &History, begins_empty: bool) -> Option<Result<Transa
     Some(builder.finish())
 }
 
-/// Nothing yet, of the store and the clients of a history.
+/// Returns an empty builder with the clock error, initial state and clients of `history`.
 pub(super) fn builder_for(history: &History, begins_empty: bool) -> Builder {
     let mut builder = Builder::new(history.clock_error_ns());
     if begins_empty {
@@ -82,7 +82,7 @@ pub(super) fn builder_for(history: &History, begins_empty: bool) -> Builder {
     if let Some(initial) = &history.initial {
         builder.begins_with(initial);
     }
-    // A client that does several things at once is several processes of one name.
+    // A client with concurrent requests appears as several processes of the same name.
     let mut first: FxHashMap<&str, u64> = FxHashMap::default();
     for (&process, name) in &history.process_names {
         let own = name.parse().ok().filter(|own| !history.process_names.contains_key(own));
@@ -91,22 +91,21 @@ pub(super) fn builder_for(history: &History, begins_empty: bool) -> Builder {
     builder
 }
 
-/// The value that says what a transaction did. One that succeeded says all of it, and may have been
-/// asked for in other words.
+/// Returns the value that lists a transaction's micro-operations. For a successful transaction this
+/// is the response, which is complete and may be spelled differently from the request.
 fn said(operation: &Operation) -> ValueId {
     let is_ok = operation.outcome == Outcome::Ok;
     operation.observed().filter(|_| is_ok).unwrap_or(operation.argument)
 }
 
-/// The operations in the order of the lines on which they ended, those without an end last. A file
-/// that is read line by line gives them so, and the numbers of keys and lists depend on the order.
+/// Returns the operations in completion line order, with pending ones last. The line scanner uses
+/// the same order, and the ids of keys and lists depend on it.
 fn as_they_ended(history: &History) -> impl Iterator<Item = &Operation> {
     let mut ended: Vec<&Operation> = history.operations.iter().collect();
     ended.light_sort_by_key(|one| (one.complete_line().unwrap_or(u64::MAX), one.invoke_line()));
     ended.into_iter()
 }
 
-/// When and how an operation ended.
 pub(super) fn ended(operation: &Operation) -> Ended {
     Ended {
         process: operation.process,

@@ -1,7 +1,7 @@
-//! Plain reads, writes, compare-and-sets and appends as transactions of one step.
+//! Converts plain reads, writes, compare-and-sets and appends into one transaction each.
 //!
-//! Then a level is judged over all keys together. Each key alone may keep it while all together do
-//! not.
+//! This allows a level to be checked across all keys. Each key on its own may satisfy a level that
+//! the keys together violate.
 
 use std::borrow::Cow;
 
@@ -15,32 +15,33 @@ use crate::history::micro_operations::Part;
 use crate::history::operation::{Function, Operation};
 use crate::history::values::ValueId;
 
-/// The operations of a history as transactions.
+/// The operations of a history, converted to transactions.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct FromOperations {
-    /// The transactions.
+    /// The converted transactions, in invocation order.
     pub transactions: Transactions,
-    /// A compare-and-set of which nobody can say whether it happened. What it must have read is not
-    /// asked for, so a level that holds is not proved.
+    /// Describes a compare-and-set that may or may not have taken effect. Its read is not checked,
+    /// so a level that appears to hold is not proved.
     pub open: Option<String>,
-    /// Compare-and-sets that failed and do not say what they saw. They say nothing.
+    /// Number of failed compare-and-sets that report no observed value and so constrain nothing.
     pub n_silent: usize,
 }
 
-/// Why operations are not transactions. Lower case, without a full stop.
+/// Why operations cannot be converted to transactions. Messages are lower case, without a full
+/// stop.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NotTransactions {
-    /// Something other than a read, a write, a compare-and-set, an append or a transaction of them.
+    /// An operation is not a read, write, compare-and-set, append or a transaction of those.
     #[error("line {line}: `{function}` is not a read, a write, a compare-and-set or an append")]
     Function {
-        /// What it is called.
+        /// The name of the unsupported function.
         function: String,
-        /// Where it begins, counted from 1.
+        /// The 1-based line number of the invocation.
         line: u64,
     },
-    /// The objects contradict each other.
+    /// The converted transactions do not form a valid history.
     #[error(transparent)]
     Refused(#[from] Refused),
 }
@@ -52,21 +53,20 @@ enum Does {
     Append,
 }
 
-/// What happens to one key.
+/// A read, write or append of one key, with the key and value still as text.
 struct Step<'h> {
     does: Does,
     key: Cow<'h, str>,
     value: Cow<'h, str>,
 }
 
-/// A key, and a value in it.
 type Place = (String, String);
 
-/// Reads a history of plain operations, in which there may be transactions, too. `begins_empty` says
-/// that the store was empty before them.
+/// Converts a history of plain operations, possibly mixed with transactions. `starts_empty`
+/// declares that the store was initially empty.
 ///
 /// # Errors
-/// With the first operation that is something else, or if the objects contradict each other.
+/// Fails at the first unsupported operation, or if a key is used as both a register and a list.
 pub fn of_operations(
     history: &History,
     begins_empty: bool,
@@ -87,7 +87,7 @@ pub fn of_operations(
                     take(&[reading.step(operation, Does::Read, seen)], Outcome::Ok);
                 }
                 n_silent += usize::from(is_cas && operation.observed().is_none());
-                // What others wrote as well was not read from this one.
+                // If another operation wrote the same value, reads are attributed to that one.
                 let is_alone = |step: &Step<'_>| reading.writers(step) == 0;
                 let writes: Vec<Step<'_>> = steps
                     .into_iter()
@@ -97,7 +97,7 @@ pub fn of_operations(
                     take(&writes, Outcome::Fail);
                 }
             }
-            // Who was seen to have written had read what it expected.
+            // A compare-and-set whose write was observed must have read its expected value.
             Outcome::Unknown if is_cas && steps.last().is_some_and(|new| reading.is_seen(new)) => {
                 if steps.last().is_some_and(|new| reading.writers(new) == 1) {
                     take(&steps, Outcome::Ok);
@@ -123,8 +123,8 @@ pub fn of_operations(
     Ok(FromOperations { transactions: builder.finish()?, open, n_silent })
 }
 
-/// The transactions of a history, whether its operations are transactions or single steps; `None` if
-/// they are something else. Proofs of levels count them in this order.
+/// Returns the transactions of a history of transactions or plain operations, or `None` for any
+/// other history. Level proofs index transactions in this order.
 pub fn all_of(history: &History, begins_empty: bool) -> Option<Transactions> {
     match of_history(history, begins_empty) {
         Some(read) => read.ok(),
@@ -132,16 +132,16 @@ pub fn all_of(history: &History, begins_empty: bool) -> Option<Transactions> {
     }
 }
 
-/// What must be known of the whole history to understand one operation.
+/// The history-wide information that is needed to convert a single operation.
 struct Reading<'h> {
     history: &'h History,
-    /// The name of the object that operations without a key act on.
+    /// The key name used for operations that have no key.
     unnamed: String,
     /// Keys that are registers. A register may hold a list.
     registers: FxHashSet<String>,
-    /// How many operations may have written a value.
+    /// The number of operations that may have written each value to each key.
     writers: FxHashMap<Place, usize>,
-    /// Values that somebody saw.
+    /// The key-value pairs that some operation observed.
     seen: FxHashSet<Place>,
 }
 
@@ -158,7 +158,7 @@ impl<'h> Reading<'h> {
             writers: FxHashMap::default(),
             seen: FxHashSet::default(),
         };
-        // Only an operation that may not have happened asks who else wrote its value.
+        // Writer counts are only needed if some update failed or is indeterminate.
         let is_doubtful = |one: &Operation| one.outcome != Outcome::Ok && one.f != Function::Read;
         let has_doubts = history.operations.iter().any(is_doubtful);
         for operation in &history.operations {
@@ -187,7 +187,7 @@ impl<'h> Reading<'h> {
     }
 
     fn writers(&self, step: &Step<'_>) -> usize {
-        // Null is what registers begin with.
+        // The initial state counts as a write of null.
         let initial = usize::from(step.value == "null");
         let place = (step.key.to_string(), step.value.to_string());
         initial + self.writers.get(&place).copied().unwrap_or(0)
@@ -205,7 +205,8 @@ impl<'h> Reading<'h> {
         Step { does, key, value: self.history.value(value) }
     }
 
-    /// The steps of an operation if it happened. What a read saw is known only of one that succeeded.
+    /// Returns the accesses that `operation` makes if it takes effect. The result of a read is
+    /// known only if the operation succeeded.
     fn steps(&self, operation: &Operation) -> Result<Vec<Step<'h>>, NotTransactions> {
         let history = self.history;
         let is_ok = operation.outcome == Outcome::Ok;
@@ -267,7 +268,7 @@ fn items(text: &str) -> Option<Vec<&RawValue>> {
     text.starts_with('[').then(|| serde_json::from_str(text).ok()).flatten()
 }
 
-/// The parts of a transaction; `None` if it does anything else.
+/// Parses the micro-operations of a transaction; `None` unless all are reads, writes or appends.
 fn of_txn(text: &str) -> Option<Vec<Step<'static>>> {
     let parts: Vec<[&RawValue; 3]> = serde_json::from_str(text).ok()?;
     let step = |[f, key, value]: [&RawValue; 3]| {
@@ -277,7 +278,7 @@ fn of_txn(text: &str) -> Option<Vec<Step<'static>>> {
             Part::Append => Does::Append,
             Part::Delete | Part::Add => return None,
         };
-        // Plain operations have names of keys, transactions have JSON.
+        // Keys of plain operations are bare names, but keys in transactions are JSON.
         let key = serde_json::from_str(key.get()).unwrap_or_else(|_| key.get().to_owned());
         Some(Step { does, key: key.into(), value: value.get().to_owned().into() })
     };

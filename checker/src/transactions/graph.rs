@@ -1,32 +1,32 @@
-//! Who must come before whom, as a graph, and whether it has a circle.
+//! The dependency graph, with topological sorting and strongly connected components.
 
 use crate::sorting::LightSort as _;
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// Why one point is before another.
+/// The reason why one vertex must precede another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub(super) enum Why {
-    /// A transaction begins before it ends.
+    /// A transaction's snapshot precedes its commit.
     Own,
-    /// The second read what the first wrote.
+    /// wr: the target read a version that the source wrote.
     Read,
-    /// The second wrote a key after the first.
+    /// ww: the target wrote a key after the source did.
     Overwrite,
-    /// The first read a key before the second wrote it.
+    /// rw: the source read a key before the target overwrote it.
     Missed,
-    /// The same client asked for the first one before.
+    /// The same client ran the source before the target.
     Session,
-    /// The first ended before the second began.
+    /// The source completed before the target was invoked.
     Time,
-    /// The first wrote a key that a third transaction read from the second, although it saw the
-    /// first.
+    /// Inferred ww: both wrote a key, and a third transaction that saw the source read the key from
+    /// the target.
     Seen,
 }
 
-/// A graph of points, which are numbers.
+/// A directed graph in compressed sparse row form, with a dependency kind on each edge.
 pub(super) struct Graph {
     begins: Vec<u32>,
     ends: Vec<u32>,
@@ -34,8 +34,8 @@ pub(super) struct Graph {
 }
 
 impl Graph {
-    /// The graph with these edges. `each` names them all, the same ones each time it is called: that
-    /// takes less memory than a list of them.
+    /// Builds a graph from the edges that `emit_edges` yields. It is called twice and must yield
+    /// the same edges each time, which takes less memory than an edge list.
     pub(super) fn of(n_points: usize, each: impl Fn(&mut dyn FnMut(u32, u32, Why))) -> Graph {
         let mut begins = vec![0_u32; n_points + 1];
         each(&mut |from, _, _| begins[from as usize + 1] += 1);
@@ -54,7 +54,7 @@ impl Graph {
         Graph { begins, ends, whys }
     }
 
-    /// The same edges, each the other way round.
+    /// Returns the graph with every edge reversed.
     pub(super) fn reversed(&self) -> Graph {
         Graph::of(self.len(), |add| {
             for point in 0..self.len() as u32 {
@@ -67,7 +67,7 @@ impl Graph {
         self.begins.len() - 1
     }
 
-    /// The points that a point is before.
+    /// Returns the target and kind of each edge that leaves `vertex`.
     pub(super) fn after(&self, point: u32) -> impl Iterator<Item = (u32, Why)> {
         let range = self.begins[point as usize] as usize..self.begins[point as usize + 1] as usize;
         self.ends[range.clone()].iter().copied().zip(self.whys[range].iter().copied())
@@ -79,7 +79,7 @@ impl Graph {
         n_before
     }
 
-    /// An order of all points; `None` if there is a circle.
+    /// Returns a topological order of all vertices, or `None` if the graph has a cycle.
     pub(super) fn order(&self) -> Option<Vec<u32>> {
         let mut n_before = self.n_before();
         let mut order: Vec<u32> =
@@ -97,8 +97,8 @@ impl Graph {
         (order.len() == self.len()).then_some(order)
     }
 
-    /// An order of all points in which those with a small wish come early; `None` if there is a
-    /// circle.
+    /// Returns a topological order that puts vertices with a small `priority` early, or `None` if
+    /// the graph has a cycle.
     pub(super) fn order_by(&self, wish: impl Fn(u32) -> u64) -> Option<Vec<u32>> {
         let mut n_before = self.n_before();
         let mut ready: BinaryHeap<Reverse<(u64, u32)>> = (0..self.len() as u32)
@@ -118,8 +118,8 @@ impl Graph {
         (order.len() == self.len()).then_some(order)
     }
 
-    /// The points that lie on circles, grouped: each reaches all others of its group (Tarjan 1972).
-    /// The smallest groups come first.
+    /// Returns the strongly connected components of two or more vertices, smallest first (Tarjan
+    /// 1972).
     pub(super) fn circles(&self) -> Vec<Vec<u32>> {
         const NEW: u32 = 0;
         const DONE: u32 = u32::MAX;

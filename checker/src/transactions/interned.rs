@@ -1,27 +1,26 @@
-//! Texts by numbers, in the order in which they first appear.
+//! Interns strings as consecutive ids, in order of first appearance.
 
 use std::hash::BuildHasher;
 
 use rustc_hash::{FxBuildHasher, FxHashMap};
 
-/// Each text once, one behind the other.
+/// A string interner that stores all strings back to back in one buffer.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Texts {
     bytes: String,
-    /// Where each ends.
+    /// The end offset of each string in `bytes`.
     ends: Vec<usize>,
-    /// The newest text with a hash. An older one with the same hash is found by `older`.
+    /// The newest string with each hash. Older strings with that hash are chained through `older`.
     newest: FxHashMap<u32, u32>,
     older: Vec<u32>,
 }
 
 impl Texts {
-    /// How many there are.
     pub(super) fn len(&self) -> u32 {
         self.ends.len() as u32
     }
 
-    /// The number of a text that has one.
+    /// Returns the id of `text`, if it has been interned.
     pub(super) fn find(&self, text: &str) -> Option<u32> {
         self.find_hashed(text, hash_of(text))
     }
@@ -37,7 +36,7 @@ impl Texts {
         None
     }
 
-    /// The number of a text, which is new if nobody asked for it before.
+    /// Returns the id of `text`, interning it if it is new.
     pub(super) fn number(&mut self, text: &str) -> u32 {
         let hash = hash_of(text);
         if let Some(number) = self.find_hashed(text, hash) {
@@ -48,7 +47,7 @@ impl Texts {
         number
     }
 
-    /// A new number for a text, which [`Texts::number`] never finds.
+    /// Stores `text` under a new id that [`TxnStringInterner::intern`] never returns.
     pub(super) fn another(&mut self, text: &str) -> u32 {
         self.older.push(u32::MAX);
         self.push(text)

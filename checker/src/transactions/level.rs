@@ -1,40 +1,39 @@
-//! The isolation levels: their names, and which of them promises more than which.
+//! Defines the isolation levels, their names and which levels imply which.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// What transactions may see of each other.
+/// What concurrent transactions may observe of each other.
 ///
-/// Later ones promise more, [`Isolation::RepeatableRead`] apart: it differs from
-/// [`Isolation::Serializable`] only where a read asks for "all rows that …", which no history here
-/// has.
+/// Later variants are stronger, except that [`Isolation::RepeatableRead`] differs from
+/// [`Isolation::Serializable`] only for predicate reads, which these histories do not have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Isolation {
-    /// Writes of two transactions are not mixed up (Adya's PL-1).
+    /// The writes of two transactions are not interleaved (Adya's PL-1).
     ReadUncommitted,
-    /// Nobody sees a write that was undone, or the first of two writes (Adya's PL-2).
+    /// No transaction observes an aborted or intermediate write (Adya's PL-2).
     ReadCommitted,
-    /// And a transaction that saw one write of another one misses none of its writes later on
-    /// ("read committed" of Biswas and Enea).
+    /// Read committed, and a transaction that has observed one write of another transaction misses
+    /// none of its writes afterwards ("read committed" in Biswas and Enea).
     MonotonicReadCommitted,
-    /// Either all writes of a transaction are seen or none.
+    /// A transaction observes either all or none of another transaction's writes.
     ReadAtomic,
-    /// And whatever that transaction had seen itself. Causal consistency is this with
-    /// [`Order::Session`]: what a client did before is one of the causes.
+    /// Read atomic with transitive visibility. Causal consistency is this level combined with
+    /// [`OrderConstraint::Session`], which makes a client's earlier transactions causes too.
     Causal,
-    /// And all transactions agree on the order in which the others happened.
+    /// Every transaction observes a prefix of one common commit order.
     Prefix,
-    /// And of two transactions at the same time only one may write a key.
+    /// Prefix consistency, and two concurrent transactions never write the same key.
     SnapshotIsolation,
-    /// Nothing that was read changes before the reader ends (Adya's PL-2.99).
+    /// No value that a transaction has read changes before it completes (Adya's PL-2.99).
     RepeatableRead,
-    /// Everything is as if one transaction ran after the other (Adya's PL-3).
+    /// The history is equivalent to running the transactions one at a time (Adya's PL-3).
     Serializable,
 }
 
 impl Isolation {
-    /// Those that differ from each other, the weakest first.
+    /// The variants that the checker can tell apart, weakest first.
     pub const DISTINCT: [Isolation; 8] = [
         Isolation::ReadUncommitted,
         Isolation::ReadCommitted,
@@ -46,12 +45,12 @@ impl Isolation {
         Isolation::Serializable,
     ];
 
-    /// The usual short name: `si`.
+    /// Returns the short name, such as `si`.
     pub fn name(self) -> &'static str {
         self.names()[0]
     }
 
-    /// What a person calls it: `snapshot isolation`.
+    /// Returns the full name, such as `snapshot isolation`.
     pub fn title(self) -> &'static str {
         match self {
             Isolation::ReadUncommitted => "read uncommitted",
@@ -66,7 +65,7 @@ impl Isolation {
         }
     }
 
-    /// Every name that is understood, the short one first.
+    /// Returns all accepted names, the short name first.
     fn names(self) -> &'static [&'static str] {
         match self {
             Isolation::ReadUncommitted => &["pl-1", "read-uncommitted", "ru"],
@@ -81,7 +80,7 @@ impl Isolation {
         }
     }
 
-    /// The one whose answer is this one's as well.
+    /// Returns the equivalent member of [`Isolation::DISTINCT`].
     pub(super) fn distinct(self) -> Isolation {
         match self {
             Isolation::RepeatableRead => Isolation::Serializable,
@@ -90,46 +89,46 @@ impl Isolation {
     }
 }
 
-/// Causal consistency without the order of each client. The literature has no name for it, but one
-/// for the rule that makes it: transitive visibility (Cerone, Bernardi and Gotsman 2015).
+/// The name of causal consistency without session order. The literature names only its axiom:
+/// transitive visibility (Cerone, Bernardi and Gotsman 2015).
 const TRANSITIVE: &str = "transitive";
 
-/// Which order outside of the transactions must hold, too.
+/// The session or real-time order that a level requires in addition to its isolation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Order {
-    /// None.
+    /// Neither session nor real-time order is required.
     Free,
-    /// A client sees what it did and saw before.
+    /// A transaction follows all earlier transactions of its client.
     Session,
-    /// Who begins after another one ended sees what that one did.
+    /// A transaction follows all transactions that completed before it was invoked.
     RealTime,
 }
 
 impl Order {
-    /// All of them, the weakest first.
+    /// All order constraints, weakest first.
     pub const ALL: [Order; 3] = [Order::Free, Order::Session, Order::RealTime];
 }
 
-/// An isolation level with the order that it keeps.
+/// An isolation level combined with an order constraint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Level {
-    /// What transactions may see of each other.
+    /// What concurrent transactions may observe of each other.
     pub isolation: Isolation,
-    /// Which order must hold, too.
+    /// The session or real-time order that must also hold.
     pub order: Order,
 }
 
 impl Level {
-    /// What one register or one store with a lock around it gives.
+    /// The strongest level: the behaviour of a single store behind a global lock.
     pub const STRICT_SERIALIZABLE: Level =
         Level { isolation: Isolation::Serializable, order: Order::RealTime };
 
-    /// What everybody calls an error in a database, whatever it promises.
+    /// The baseline level, whose violation counts as a bug whatever a database claims.
     pub const READ_COMMITTED: Level =
         Level { isolation: Isolation::ReadCommitted, order: Order::Free };
 
-    /// Every level, the weakest first.
+    /// Returns every level, weakest first.
     pub fn all() -> impl Iterator<Item = Level> {
         let isolations = Isolation::DISTINCT[..7]
             .iter()
@@ -138,12 +137,12 @@ impl Level {
         isolations.flat_map(|isolation| Order::ALL.map(|order| Level { isolation, order }))
     }
 
-    /// Whether every history that has this level has the other one, too.
+    /// Returns whether every history that satisfies this level also satisfies `other`.
     pub fn implies(self, other: Level) -> bool {
         self.isolation.distinct() >= other.isolation.distinct() && self.order >= other.order
     }
 
-    /// What a person calls it: `snapshot isolation in real time`.
+    /// Returns the full name, such as `snapshot isolation with real-time order`.
     pub fn title(self) -> String {
         let title = self.isolation.title();
         match (self.isolation, self.order) {
@@ -158,7 +157,7 @@ impl Level {
 }
 
 impl fmt::Display for Level {
-    /// The usual short name: `strong-ser`.
+    /// Writes the short name, such as `strong-ser`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.isolation, self.order) {
             (Isolation::Causal, Order::Free) => return f.write_str(TRANSITIVE),
@@ -174,7 +173,7 @@ impl fmt::Display for Level {
     }
 }
 
-/// A name that no level has.
+/// The error for a name that is not a checkable isolation level.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{name}` {why}")]
 pub struct UnknownLevel {
@@ -183,7 +182,7 @@ pub struct UnknownLevel {
 }
 
 impl UnknownLevel {
-    /// `name` as it was typed, and as names are compared.
+    /// Creates the error for the user's input `typed`, whose normalised form is `name`.
     fn of(typed: &str, name: &str) -> UnknownLevel {
         let why = match name {
             "read-your-writes" | "ryw" => {
@@ -205,7 +204,7 @@ impl UnknownLevel {
 impl FromStr for Level {
     type Err = UnknownLevel;
 
-    /// `si`, `snapshot-isolation`, `session-si`, `strong-si`, `strict-serializable`, `sequential`.
+    /// Parses a level name such as `si`, `session-si`, `strict-serializable` or `sequential`.
     fn from_str(text: &str) -> Result<Level, UnknownLevel> {
         let name = text.trim().to_lowercase().replace(['_', ' '], "-");
         let whole = match name.as_str() {
@@ -277,7 +276,7 @@ mod tests {
             ["causal", "transitive", "ser", "sequential"].map(|name| name.parse().unwrap());
         assert_eq!(causal.order, Order::Session);
         assert!(causal.implies(transitive) && !transitive.implies(causal));
-        // No order of single transactions tells what a client had seen.
+        // Serializability without session order does not imply causal consistency.
         assert!(!ser.implies(causal) && sequential.implies(causal));
     }
 }

@@ -1,23 +1,24 @@
-//! All levels of a history at once.
+//! Decides all isolation levels of a history with few checks.
 //!
-//! A history that has a level has all weaker ones, and one that breaks a level breaks all stronger
-//! ones. So the question goes down the stairs: from the strongest level to the first that holds,
-//! then on from there with a weaker order. A correct store is asked one question.
+//! A history that satisfies a level satisfies all weaker ones, and one that violates a level
+//! violates all stronger ones. The search therefore descends from the strongest isolation to the
+//! first that holds, and repeats that for each weaker order constraint. A correct store needs a
+//! single check.
 
 use super::facts::Facts;
 use super::level::{Isolation, Level, Order};
 use super::ruling::{Breach, Ruling, ruling};
 
-/// What is known of each level.
+/// The results of the levels that were checked, from which the other levels follow.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Answers {
-    /// Those that were asked, and what was found.
+    /// Each level that was checked, with its result.
     pub(super) asked: Vec<(Level, Ruling)>,
 }
 
 impl Answers {
-    /// Each level has its own budget of edges that are looked at. None is begun after the caller
-    /// has said to stop.
+    /// Checks the levels, each with its own `budget` of edge visits. No check starts after the
+    /// caller has cancelled.
     pub(super) fn of(facts: &Facts<'_>, budget: u64) -> Answers {
         Answers::by(Isolation::Serializable, |level| match facts.is_stopped() {
             true => Ruling::Unknown,
@@ -25,14 +26,14 @@ impl Answers {
         })
     }
 
-    /// Each level that has to be asked is judged by `judge`. Those above `halved` are asked one by
-    /// one.
+    /// Calls `check` on each level that the results so far do not imply. Isolations above
+    /// `bisect_up_to` are tried one by one, and the rest by binary search.
     pub(super) fn by(halved: Isolation, mut judge: impl FnMut(Level) -> Ruling) -> Answers {
         let n_halved = Isolation::DISTINCT.partition_point(|isolation| *isolation <= halved);
         let mut answers = Answers { asked: Vec::new() };
         for order in Order::ALL.into_iter().rev() {
             let level = |place: usize| Level { isolation: Isolation::DISTINCT[place], order };
-            // Those below `low` hold, and those from `high` on do not, as far as anybody knows.
+            // Levels below `low` hold; levels from `high` up are violated or unknown.
             let (mut low, mut high) = (0, Isolation::DISTINCT.len());
             let mut next = high - 1;
             while low < high {
@@ -51,7 +52,7 @@ impl Answers {
         answers
     }
 
-    /// The same with orders that lack what did not happen.
+    /// Removes uncommitted transactions from the orders that prove levels.
     pub(super) fn of_those(mut self, happened: &[bool]) -> Answers {
         for (level, ruling) in &mut self.asked {
             let has_snapshots =
@@ -65,8 +66,8 @@ impl Answers {
         self
     }
 
-    /// What is known if one of these readings of the history is right: a level holds if it does for
-    /// one of them, and is broken if it is for all.
+    /// Merges the results of alternative interpretations of a history. A level holds if it holds in
+    /// any of them, and is violated if it is violated in all.
     pub(super) fn of_any(readings: &[Answers]) -> Answers {
         let holding = readings.iter().flat_map(|reading| &reading.asked);
         let holding = holding.filter(|(_, ruling)| matches!(ruling, Ruling::Holds(_))).cloned();
@@ -86,7 +87,7 @@ impl Answers {
         any
     }
 
-    /// Whether a level holds; `None` if nobody knows.
+    /// Returns whether `level` holds, or `None` if it is undecided.
     pub(super) fn holds(&self, level: Level) -> Option<bool> {
         self.asked.iter().find_map(|(asked, ruling)| match ruling {
             Ruling::Holds(_) if asked.implies(level) => Some(true),
@@ -95,7 +96,7 @@ impl Answers {
         })
     }
 
-    /// The levels that were asked and are not known.
+    /// Returns the levels that were checked but remain undecided.
     pub(super) fn undecided(&self) -> Vec<Level> {
         let is_open = |(level, ruling): &(Level, Ruling)| {
             let is_open = matches!(ruling, Ruling::Unknown) && self.holds(*level).is_none();
@@ -104,7 +105,7 @@ impl Answers {
         self.asked.iter().filter_map(is_open).collect()
     }
 
-    /// The levels that hold while no stronger one is known to hold.
+    /// Returns the strongest levels that are known to hold.
     pub(super) fn strongest(&self) -> Vec<Level> {
         let holding = self.asked.iter().filter(|(_, ruling)| matches!(ruling, Ruling::Holds(_)));
         let levels: Vec<Level> = holding.map(|(level, _)| *level).collect();
@@ -113,7 +114,7 @@ impl Answers {
         levels.iter().copied().filter(is_top).collect()
     }
 
-    /// The broken levels of which no weaker one is broken, each with what breaks it.
+    /// Returns the weakest violated levels, each with the cause of its violation.
     pub(super) fn weakest_broken(&self) -> Vec<(Level, &Breach)> {
         let broken: Vec<(Level, &Breach)> = self
             .asked

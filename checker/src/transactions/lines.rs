@@ -1,18 +1,18 @@
-//! A few transactions as a history file of their own.
+//! Formats the transactions of a witness as a standalone history file.
 
 use std::fmt::Write;
 
 use super::data::{Key, Outcome, Packed, Step, Transaction, Transactions, Value};
 
-/// One JSON line for each begin and each known end, in order. What others did is missing in its
-/// reads, so that the lines alone show what is wrong.
+/// Returns one JSON line per invocation and known completion, in time order. The reads of a
+/// sub-history omit other transactions' writes, so the lines alone show the anomaly.
 pub(super) fn lines(part: &Transactions) -> String {
     lines_of(&part.transactions, |place, has_ended| {
         part.steps(place).iter().map(|packed| step(part, *packed, has_ended)).collect()
     })
 }
 
-/// The same for transactions whose steps are given, as JSON.
+/// Formats transactions as JSON lines, with `format_ops` supplying the micro-operations of each.
 pub(super) fn lines_of(
     transactions: &[Transaction],
     steps: impl Fn(u32, bool) -> Vec<String>,
@@ -34,7 +34,7 @@ pub(super) fn lines_of(
             _ => "ok",
         };
         let (process, steps) = (transaction.process, steps(place, kind == "ok").join(","));
-        // Writing to a text cannot fail.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(
             text,
             r#"{{"time":{time_ns},"type":"{kind}","process":{process},"f":"txn","value":[{steps}]}}"#
@@ -43,7 +43,7 @@ pub(super) fn lines_of(
     text
 }
 
-/// What a read saw is known at its end only.
+/// Formats a micro-operation as JSON. A read's result appears only in the completion.
 fn step(part: &Transactions, packed: Packed, has_ended: bool) -> String {
     let key: Key = packed.key();
     let name = part.key_name(key);

@@ -84,19 +84,19 @@ pub use self::scan::{Scanned, scan, scan_lines};
 pub use self::words::{Shown, Violation};
 use crate::sorting::LightSort as _;
 
-/// Keys that are named where their order leaves a level open.
+/// Maximum number of keys to report as the cause of an undecided level.
 const OPEN_KEYS_SHOWN: usize = 5;
 
-/// Why a level is undecided if the caller wanted no more answers.
+/// The explanation for levels left undecided because the caller cancelled the check.
 const STOPPED: &str = "the check was stopped before it finished";
 
-/// What judging may cost.
+/// Limits on the work that an isolation check may do.
 #[derive(Clone, Copy)]
 #[non_exhaustive]
 pub struct Options<'a> {
-    /// Edges that are looked at for each level, where the order of writes is open.
+    /// Maximum number of edges to visit per level when the version order is unknown.
     pub steps: u64,
-    /// Asked now and then; once it says true, what is not decided by then is unknown.
+    /// Polled periodically. Once it returns true, all levels not yet decided are unknown.
     pub stop: Option<&'a (dyn Fn() -> bool + Sync)>,
 }
 
@@ -114,19 +114,19 @@ impl std::fmt::Debug for Options<'_> {
 }
 
 impl<'a> Options<'a> {
-    /// The same with another number of steps.
+    /// Sets the maximum number of edges to visit per level.
     pub fn with_steps(self, steps: u64) -> Options<'a> {
         Options { steps, ..self }
     }
 
-    /// The same with this question, or without one.
+    /// Sets or clears the cancellation callback.
     pub fn with_stop(self, stop: Option<&'a (dyn Fn() -> bool + Sync)>) -> Options<'a> {
         Options { stop, ..self }
     }
 }
 
-/// Nobody can tell which write a read saw. [`Levels::of`] does not answer this any more: it finds
-/// out whose writes may have been read, or leaves the level undecided.
+/// A read could have observed several writes. [`IsolationReport::check`] never returns this error:
+/// it searches the candidate writers, or leaves the level undecided.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "two transactions wrote {value} to `{key}`, so the checker cannot determine which write a \
@@ -137,63 +137,64 @@ pub struct Ambiguous {
     value: String,
 }
 
-/// What the store may have held before the first transaction.
+/// A value that the store may have held before the first transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Before {
     /// The key that was read.
     pub key: String,
-    /// What was read there, and never written.
+    /// The value that was read although no transaction had written it.
     pub value: String,
-    /// Whether it is an element of a list.
+    /// Whether the value is an element of a list.
     pub in_list: bool,
-    /// Whether it is what a counter began with.
+    /// Whether the value is the initial value of a counter.
     pub counts: bool,
 }
 
-/// The levels of a history.
+/// The isolation levels that a history satisfies, violates or leaves undecided.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Levels {
-    /// Those that hold while no stronger one is known to hold.
+    /// The strongest levels that are known to hold.
     pub strongest: Vec<Level>,
-    /// What breaks those of which no weaker one is broken.
+    /// A violation for each of the weakest violated levels.
     pub violations: Vec<Violation>,
-    /// Those that could not be decided within the budget.
+    /// The levels that could not be decided within the budget.
     pub undecided: Vec<Level>,
-    /// The keys whose writes have no known order, if a level is undecided; at most five.
+    /// Up to five keys with an unknown version order, if a level is undecided.
     pub open_keys: Vec<String>,
-    /// Why levels are undecided, and what would decide them, one sentence each.
+    /// Why levels are undecided and what would decide them, one sentence per reason.
     pub open_because: Vec<String>,
-    /// A value that nobody had written yet. The levels are those of a store that held it before.
+    /// A value that was read before any transaction wrote it. The results assume that the store
+    /// held it initially.
     pub before: Option<Before>,
-    /// How many reads of successful transactions there are. Without one, nothing is proved.
+    /// Number of reads in successful transactions. If there are none, the check is vacuous.
     pub n_reads: usize,
-    /// How transactions ended: succeeded, failed, unknown.
+    /// Number of transactions by outcome: ok, failed, unknown.
     pub outcomes: [u64; 3],
-    /// What the store promises, if anybody said so.
+    /// The level that the store claims to guarantee, if one was given.
     pub promised: Option<Level>,
-    /// What the transactions were made to show, where their shape tells: Jepsen's workload
-    /// `long-fork` asks for prefix consistency.
+    /// The level that the workload is designed to test, if its shape reveals that: Jepsen's
+    /// `long-fork` tests prefix consistency.
     pub asked: Option<Level>,
     answers: Answers,
-    /// The same for a store that held nothing before, if a value only may have been there.
+    /// The results for an initially empty store, if the initial value is only an assumption.
     without_before: Option<Answers>,
     /// Whether some transaction read all keys at once.
     reads_all_keys: bool,
-    /// Which transactions happened.
+    /// Whether each transaction is considered committed.
     happened: Vec<bool>,
-    /// Whether a read may have several sources, so that only some orders can be replayed.
+    /// Whether a read may have several candidate writers, so that only some orders can be replayed.
     has_open_reads: bool,
-    /// Whether the file says of each transaction when it began and ended.
+    /// Whether the file has invocation and completion times for every transaction.
     pub(crate) has_real_time: bool,
 }
 
 impl Levels {
-    /// Judges all levels.
+    /// Checks the history against every isolation level.
     ///
     /// # Errors
-    /// None any more.
+    /// Never returns an error.
     pub fn of(all: &Transactions, options: &Options<'_>) -> Result<Levels, Ambiguous> {
         Ok(Levels::all_of(all, options))
     }
@@ -233,7 +234,7 @@ impl Levels {
         Levels::of_script(all, options, None)
     }
 
-    /// The levels of a history in which each value was written once.
+    /// Checks a history in which every written value is unique.
     fn of_facts(facts: Facts<'_>, options: &Options<'_>) -> Levels {
         let all = facts.all;
         let answers = Answers::of(&facts, options.steps);
@@ -266,8 +267,8 @@ impl Levels {
         }
     }
 
-    /// The levels of any other history. `usual` are those of a store whose registers held nothing,
-    /// or what nobody wrote.
+    /// Checks a history with ambiguous reads or extended operations. `basic_results` are the
+    /// results if registers start empty or with a value that no transaction wrote.
     fn of_script(all: &Transactions, options: &Options<'_>, usual: Option<Answers>) -> Levels {
         let of_steps = all.script.is_none().then(|| Script::of(all));
         let Some(script) = all.script.as_deref().or(of_steps.as_ref()) else {
@@ -277,7 +278,7 @@ impl Levels {
         let n_reads = script.n_reads(all);
         let happened = vec![true; all.len()];
         let name = |key: &data::Key| all.key_name(*key).trim_matches('"').to_owned();
-        // Every level that holds depends on an element that may have been there before.
+        // Any level that holds relies on this element having been in the list initially.
         let element = open::first_unappended(all, script).map(|(key, value)| Before {
             key: name(&key),
             value: all.value_text(value),
@@ -326,7 +327,8 @@ impl Levels {
         }
     }
 
-    /// The levels of a history whose increments return the new numbers throughout, or the old ones.
+    /// Merges the reports for the two interpretations of increments: all return the new value, or
+    /// all return the old one.
     fn or(self, other: Levels) -> Levels {
         let n_holding = |levels: &Levels| {
             Level::all().filter(|level| levels.holds(*level) == Some(true)).count()
@@ -339,7 +341,7 @@ impl Levels {
         for level in broken {
             let Some(violation) = better.violation_of(level) else { continue };
             let mut violation = Violation { level, ..violation.clone() };
-            // A proof refutes both readings.
+            // The proof must refute both interpretations.
             let others = worse.violations.iter().find(|violation| level.implies(violation.level));
             violation
                 .transactions
@@ -352,7 +354,7 @@ impl Levels {
         Levels { answers, strongest, undecided, violations, ..better }
     }
 
-    /// What holds, without what seems to be broken: there was no time left to try other beginnings.
+    /// Marks violated levels as undecided, for when no time is left to try other initial states.
     fn without_accusations(self) -> Levels {
         let answers = Answers::of_any(&[self.answers, Answers::default()]);
         let (strongest, undecided) = (answers.strongest(), answers.undecided());
@@ -387,21 +389,22 @@ impl Levels {
         }
     }
 
-    /// Whether a level holds; `None` if the budget ended before that was decided.
+    /// Returns whether `level` holds, or `None` if it is undecided.
     pub fn holds(&self, level: Level) -> Option<bool> {
         let held = self.answers.holds(level);
-        // A row that appears among "all rows" is allowed there, and nothing else differs.
+        // Repeatable read allows phantoms in a read of all rows; otherwise it equals serializable.
         let is_for_rows = self.reads_all_keys && level.isolation == Isolation::RepeatableRead;
         held.filter(|held| *held || !is_for_rows)
     }
 
-    /// The value that may have been there before, if the answer for this level depends on it.
+    /// Returns the assumed initial value, if the result for `level` depends on it.
     pub fn before_matters(&self, level: Level) -> Option<&Before> {
         let without = self.without_before.as_ref().map(|answers| answers.holds(level));
         self.before.as_ref().filter(|_| without != Some(self.answers.holds(level)))
     }
 
-    /// The violation that matters most: of what was promised, else the first.
+    /// Returns the violation of the claimed or tested level or, without such a level, the first
+    /// one.
     pub fn decisive(&self) -> Option<&Violation> {
         match self.promised.or(self.asked) {
             Some(level) => self.violation_of(level),
@@ -409,21 +412,21 @@ impl Levels {
         }
     }
 
-    /// What breaks this level.
+    /// Returns a violation of `level` or of a weaker level.
     pub fn violation_of(&self, level: Level) -> Option<&Violation> {
         self.violations.iter().find(|violation| level.implies(violation.level))
     }
 }
 
-/// Whether the caller wants no more answers.
+/// Returns whether the caller has cancelled the check.
 fn is_stopped(options: &Options<'_>) -> bool {
     options.stop.is_some_and(|stop| stop())
 }
 
-/// Replays a proof. Returns its level, and whether that holds.
+/// Verifies a proof by replaying it. Returns the proof's level and whether that level holds.
 ///
 /// # Errors
-/// If it proves nothing of these transactions.
+/// Fails if the proof is not valid for this history.
 pub fn replay(all: &Transactions, proof: &LevelProof) -> Result<(Level, bool), NotProved> {
     let as_new = replay_one(all, proof);
     match (all.with_found_numbers(), proof) {
@@ -433,7 +436,7 @@ pub fn replay(all: &Transactions, proof: &LevelProof) -> Result<(Level, bool), N
     }
 }
 
-/// The same for one reading of what increments return.
+/// Verifies a proof under one interpretation of what increments return.
 fn replay_one(all: &Transactions, proof: &LevelProof) -> Result<(Level, bool), NotProved> {
     let is_usual = all.script.is_none() && !all.writes_null();
     let facts = if is_usual { Facts::of(all).ok() } else { None };
@@ -449,7 +452,7 @@ fn replay_one(all: &Transactions, proof: &LevelProof) -> Result<(Level, bool), N
         false => Vec::new(),
     };
     if facts.is_some() {
-        // What breaks a level with any first values is proved as usual.
+        // A violation that is independent of the initial values has an ordinary proof.
         let is_proved = match proof {
             LevelProof::Holds { .. } => proof::replay(all, proof),
             LevelProof::Broken { .. } => {
@@ -485,7 +488,7 @@ fn replay_one(all: &Transactions, proof: &LevelProof) -> Result<(Level, bool), N
     }
 }
 
-/// Whether each transaction writes 1 to one key, or reads several, as in Jepsen's `long-fork`.
+/// Returns whether each transaction writes 1 to one key or only reads, as in Jepsen's `long-fork`.
 fn asks_for_forks(all: &Transactions) -> bool {
     let one = data::Value::small(1);
     let mut has = [false; 2];

@@ -1,21 +1,21 @@
-//! The check of transactions while a run goes on.
+//! Checks transactions while a run is still in progress.
 //!
-//! What breaks a level in the first part of a history breaks it in the whole: a transaction that has
-//! not ended yet counts as unknown, and may have happened or not. So the part is judged again and again, each
-//! time it has grown by a twentieth. All of that costs twenty times one judgement, however long the
-//! run is.
+//! A violation in a prefix of a history is a violation of the whole history, because pending
+//! transactions count as indeterminate. The prefix is rechecked whenever it has grown by a
+//! twentieth, so all checks together cost about twenty times one full check, however long the run
+//! is.
 
 use super::level::Level;
 use super::scan::Scan;
 use super::{Levels, Options, Violation};
 
-/// Transactions after which the first part is judged, and by which it grows at least.
+/// Minimum number of new completed transactions before each check.
 const FEWEST: usize = 200;
 
-/// Edges that are looked at for each level: the whole history has more time at the end.
+/// Edge visits allowed per level. The final check of the whole history has a larger budget.
 const STEPS: u64 = 20_000_000;
 
-/// Takes the lines of a history in the order in which they were recorded.
+/// An incremental isolation checker that consumes history lines in recorded order.
 #[derive(Debug)]
 pub struct Online {
     scan: Scan,
@@ -25,13 +25,13 @@ pub struct Online {
 }
 
 impl Online {
-    /// A check of this level, for a store that is empty at first.
+    /// Creates a checker of `level` for a store that starts empty.
     pub fn new(level: Level) -> Online {
         Online { scan: Scan::of_queue(), level, n_ended: 0, next: FEWEST }
     }
 
-    /// Takes a line, and says whether the level is broken by now. `None` for a line that is not a
-    /// transaction: then nothing can be said any more.
+    /// Consumes a line and returns the violation, if a check was due and found one. The outer
+    /// `None` means that the line is not a transaction, so checking cannot continue.
     pub fn take(&mut self, line: &[u8]) -> Option<Option<Violation>> {
         let n_ended = self.scan.n_ended();
         self.scan.line(line)?;
@@ -43,7 +43,7 @@ impl Online {
         Some(self.judge())
     }
 
-    /// Judges what has come so far.
+    /// Checks the lines consumed so far and returns a violation of the level, if any.
     pub fn judge(&self) -> Option<Violation> {
         let all = self.scan.clone().finish()?.ok()?;
         let levels = Levels::of(&all, &Options::default().with_steps(STEPS)).ok()?;
@@ -68,7 +68,8 @@ mod tests {
         let mut online = Online::new("si".parse().expect("a level"));
         let mut seen_at = None;
         for number in 0..2_000_u64 {
-            // Every second pair reads the same version of its key.
+            // From transaction 500 on, both transactions of a pair read the same version of their
+            // key.
             let (key, process) = (number / 2, number % 2);
             let read = if number % 2 == 1 && number < 500 {
                 format!("[[\"r\",{key},{}],[\"w\",{key},{number}]]", number - 1)

@@ -1,4 +1,4 @@
-//! In which order the versions of each key were written, as far as reads show it.
+//! Infers the version order of each key, as far as reads reveal it.
 
 use rustc_hash::FxHashMap;
 
@@ -8,21 +8,21 @@ use super::facts::{Before, Facts, INITIAL, KeyOrder, LOOSE, Read};
 use super::fault::Fault;
 use super::writers::Writer;
 
-/// What is wrong with an element of a list.
+/// A problem with one element of an observed list.
 #[derive(Debug, Clone, Copy)]
 enum Odd {
     Before,
-    /// Nobody appended it, and it was not there before, as this transaction shows; none has to where
-    /// the lists were empty.
+    /// No transaction appended the element, and this transaction shows that it is not initial.
+    /// `None` if lists are known to start empty.
     NeverWritten(Option<u32>),
     Doubled,
-    /// The elements of two transactions are mixed up.
+    /// The elements of these two transactions are interleaved.
     Mixed(u32, u32),
 }
 
 impl Facts<'_> {
-    /// Takes the order of versions from the lists that were read, and finds elements that nobody
-    /// appended or that stand where they cannot.
+    /// Derives version orders from the observed lists, and records elements that are unwritten,
+    /// duplicated or out of order.
     pub(super) fn judge_elements(&mut self, elements: &Elements) {
         let mut odd: FxHashMap<Key, (usize, Odd)> = FxHashMap::default();
         for number in 0..self.all.n_keys() as u32 {
@@ -33,7 +33,7 @@ impl Facts<'_> {
         if odd.is_empty() {
             return;
         }
-        // Who saw it?
+        // Attribute each anomaly to the first transaction that observed it.
         for reader in 0..self.all.len() as u32 {
             let is_ok = self.all.transactions[reader as usize].outcome == Outcome::Ok;
             for packed in self.all.steps(reader).iter().filter(|_| is_ok) {
@@ -61,8 +61,8 @@ impl Facts<'_> {
         });
     }
 
-    /// How much of its key's list a read saw. What was undone is not a part of that list if it is
-    /// missing in others.
+    /// Returns how many elements of the key's longest list a read observed. Aborted elements do not
+    /// count if that list omits them.
     pub(super) fn n_seen(&self, key: Key, step: Step) -> usize {
         match step {
             Step::ReadFirst(length) => length as usize,
@@ -75,7 +75,7 @@ impl Facts<'_> {
         }
     }
 
-    /// Places the versions of one list. Returns the first element that is odd.
+    /// Ranks the versions of one list. Returns the first anomalous element with its position.
     fn order_list(&mut self, key: Key, elements: &Elements) -> Option<(usize, Odd)> {
         let n_unwritten = elements.n_unwritten(key);
         let mut odd = None;
@@ -123,7 +123,7 @@ impl Facts<'_> {
         odd
     }
 
-    /// Puts the versions of each key together, those with a place first.
+    /// Groups the versions by key, with the ranked ones first.
     pub(super) fn collect_orders(&mut self) {
         let n_keys = self.all.n_keys();
         let mut begins = vec![0_u32; n_keys + 1];
@@ -158,8 +158,8 @@ impl Facts<'_> {
             .collect();
     }
 
-    /// Where every writer of a register had read the version before, the order is known. Two who
-    /// read the same version lost an update.
+    /// Infers the version order of each register whose writers all read the preceding version. Two
+    /// writers that read the same version are recorded as a lost update.
     pub(super) fn order_registers(&mut self) {
         let mut next = vec![INITIAL; self.versions.len()];
         let mut first = vec![INITIAL; self.all.n_keys()];

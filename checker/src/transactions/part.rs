@@ -1,14 +1,15 @@
-//! A few transactions of a history as a history of their own.
+//! Projects a history onto a subset of its transactions.
 //!
-//! What the others did is left out, from lists, too. So an order of all transactions is also one of
-//! the part, and a part that breaks a level shows that the whole does.
+//! The writes of the other transactions are removed, from list reads too. Any valid order of the
+//! whole history is then valid for the subset, so a level that the subset violates is violated by
+//! the whole history.
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::data::{Builder, Ended, Key, Refused, Seen, Step, Transactions, Value};
 use super::writers::Writers;
 
-/// The transactions at these places, which are in order.
+/// Returns the sub-history of the transactions `txns`, which must be sorted.
 pub(super) fn part(
     all: &Transactions,
     writers: &Writers,
@@ -16,8 +17,8 @@ pub(super) fn part(
 ) -> Result<Transactions, Refused> {
     let mut builder = Builder::like(all);
     let kept: FxHashSet<u32> = places.iter().copied().collect();
-    // What nobody wrote stays: it breaks a level by itself. What was written again after a failure
-    // may come from either write.
+    // Keep reads of unwritten values, which violate a level by themselves. A value that was
+    // rewritten after a failure may come from either write, so all its writers must be kept.
     let stays = |key: Key, value: Value| {
         writers.places(key, value).all(|place| kept.contains(&writers.at(place).transaction))
     };
@@ -65,7 +66,7 @@ pub(super) fn part(
         });
     }
     let mut part = builder.finish()?;
-    // What ended a session may be left out.
+    // Copy the session ids, because the transaction that ended a session may be excluded.
     part.sessions = places.iter().map(|&place| all.sessions[place as usize]).collect();
     Ok(part)
 }

@@ -23,37 +23,37 @@ use super::writers::Writers;
 /// With more transactions than this, trying all orders takes too long.
 const MOST: usize = 8;
 
-/// The proof of one level.
+/// A verifiable certificate that one isolation level holds or is violated.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 #[non_exhaustive]
 pub enum LevelProof {
-    /// It holds.
+    /// The level holds.
     #[non_exhaustive]
     Holds {
-        /// Its short name.
+        /// The short name of the level.
         level: String,
-        /// The transactions by their places, in an order that keeps it. For levels with snapshots,
-        /// twice the place for a snapshot, and one more for the end.
+        /// Transaction indexes in an order that satisfies the level. For levels with snapshots,
+        /// `2 * i` is the snapshot of transaction `i` and `2 * i + 1` its commit.
         order: Vec<u32>,
     },
-    /// It is broken.
+    /// The level is violated.
     #[non_exhaustive]
     Broken {
-        /// Its short name.
+        /// The short name of the level.
         level: String,
-        /// The places of transactions of which no order keeps it.
+        /// Indexes of transactions that have no order that satisfies the level.
         transactions: Vec<u32>,
     },
 }
 
-/// Why a proof proves nothing. Lower case, without a full stop.
+/// Why a level proof is invalid. The message is lower case, without a full stop.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct NotProved(pub(super) String);
 
 impl Levels {
-    /// The proofs of the strongest levels that hold, and of the weakest that are broken.
+    /// Returns proofs for the strongest levels that hold and the weakest that are violated.
     pub fn proofs(&self) -> Vec<LevelProof> {
         let mut proofs = Vec::new();
         for (level, ruling) in &self.answers.asked {
@@ -81,10 +81,10 @@ fn has_snapshots(level: Level) -> bool {
     matches!(level.isolation, Isolation::Prefix | Isolation::SnapshotIsolation)
 }
 
-/// Replays a proof. Returns its level, and whether that holds.
+/// Verifies a proof by replaying it. Returns the proof's level and whether that level holds.
 ///
 /// # Errors
-/// If it proves nothing of these transactions.
+/// Fails if the proof is not valid for this history.
 pub(super) fn replay(all: &Transactions, proof: &LevelProof) -> Result<(Level, bool), NotProved> {
     let named = |name: &str| name.parse::<Level>().map_err(|error| NotProved(error.to_string()));
     match proof {
@@ -92,7 +92,7 @@ pub(super) fn replay(all: &Transactions, proof: &LevelProof) -> Result<(Level, b
             let replayed = |level| Replay::of(all, level, order)?.run().map(|()| (level, true));
             let level = named(level)?;
             replayed(level).or_else(|error| {
-                // In older proofs causal consistency lacks the order of each client.
+                // Proofs from older releases use `causal` to mean the level without session order.
                 let older = Level { order: Order::Free, ..level };
                 let is_older =
                     (level.isolation, level.order) == (Isolation::Causal, Order::Session);
@@ -128,7 +128,7 @@ pub(super) fn replay(all: &Transactions, proof: &LevelProof) -> Result<(Level, b
     }
 }
 
-/// One transaction reads, writes, or both.
+/// A step of the replay, at which a transaction reads, writes or does both.
 #[derive(Clone, Copy)]
 struct Event {
     transaction: u32,
@@ -140,18 +140,18 @@ struct Replay<'r> {
     all: &'r Transactions,
     level: Level,
     events: Vec<Event>,
-    /// When each transaction reads and writes; `u32::MAX` for one that did not happen.
+    /// The steps at which each transaction reads and writes; `u32::MAX` if it is not in the order.
     places: Vec<[u32; 2]>,
 }
 
-/// What a key holds.
+/// The state of a key during a replay.
 #[derive(Clone, Copy, Default)]
 struct Held {
     value: Option<Value>,
-    /// Elements of a list, and how many of them are as in the longest list that was read.
+    /// The length of the list; its first `matching_len` elements match the longest observed list.
     length: u32,
     agreed: u32,
-    /// When it was written last.
+    /// The 1-based step of the last write.
     written: u32,
 }
 
@@ -194,7 +194,8 @@ impl<'r> Replay<'r> {
         if self.level.isolation >= Isolation::Prefix { self.states() } else { self.sight() }
     }
 
-    /// Nobody reads before one has written who must be before it.
+    /// Checks that no transaction reads before its session or real-time predecessors have
+    /// committed.
     fn outer_order(&self) -> Result<(), NotProved> {
         if self.level.order == Order::Free {
             return Ok(());
@@ -218,7 +219,7 @@ impl<'r> Replay<'r> {
         if self.level.order == Order::Session {
             return Ok(());
         }
-        // The earliest end of those that write later.
+        // The earliest completion among the transactions that commit later in the order.
         let mut ended_ns = u64::MAX;
         for event in self.events.iter().rev() {
             let transaction = &transactions[event.transaction as usize];
@@ -236,7 +237,7 @@ impl<'r> Replay<'r> {
         Ok(())
     }
 
-    /// Runs the transactions, and compares each read with what is held.
+    /// Executes the transactions in order and compares each read with the state of its key.
     fn states(&self) -> Result<(), NotProved> {
         let mut held = vec![Held::default(); self.all.n_keys()];
         for (key, start) in starts(self.all) {
@@ -304,8 +305,8 @@ impl<'r> Replay<'r> {
         }
     }
 
-    /// Below prefix consistency a read may be old. It must come from an earlier transaction, and
-    /// miss none that the level shows.
+    /// Checks a level below prefix consistency, which allows stale reads. Each read must come from
+    /// an earlier transaction and miss no visible write.
     fn sight(&self) -> Result<(), NotProved> {
         let facts = Facts::of(self.all)
             .map_err(|_| NotProved("the same value was written to a key twice".to_owned()))?;

@@ -11,26 +11,25 @@ use super::data::{
 use crate::history::value_text::number_of;
 use crate::sorting::LightSort as _;
 
-/// Reads that tell whether clients return what was written.
+/// Number of reads to sample when checking whether clients return the values that were written.
 const READS_FEW: usize = 32;
 
-/// When each transaction began and ended.
+/// The invocation and completion time of each transaction, in nanoseconds.
 pub(crate) type Times = Vec<[u64; 2]>;
 
-/// A read that returned a written number as text, or a written text as the number in it.
+/// A read that returned a written number as a string, or a written string as a number.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct OtherSpelling {
-    /// The line.
+    /// The line number of the read's completion.
     pub(crate) line: u32,
-    /// What was written.
+    /// The value as it was written.
     pub(crate) written: String,
-    /// What it returned.
+    /// The value as the read returned it.
     pub(crate) seen: String,
 }
 
 impl Transactions {
-    /// The times by which transactions come in the order of their lines, where no line contradicts
-    /// the time of another one.
+    /// Returns the times adjusted to increase strictly in line order.
     pub(crate) fn times_by_lines(&self) -> Times {
         let mut events: Vec<(u32, u32, bool)> = Vec::with_capacity(2 * self.len());
         for (place, transaction) in (0..).zip(&self.transactions) {
@@ -51,20 +50,20 @@ impl Transactions {
         times
     }
 
-    /// The times as they are now.
+    /// Returns the current invocation and completion times.
     pub(crate) fn times(&self) -> Times {
         self.transactions.iter().map(|one| [one.invoked_ns, one.returned_ns]).collect()
     }
 
-    /// Takes other times, which leave the transactions in their order.
+    /// Replaces the times. The new times must preserve the invocation order.
     pub(crate) fn take_times(&mut self, times: &Times) {
         for (transaction, times) in self.transactions.iter_mut().zip(times) {
             [transaction.invoked_ns, transaction.returned_ns] = *times;
         }
     }
 
-    /// The first read that returned a written number as text, or the other way round. `None` if
-    /// texts of numbers were written and read, too: those are texts.
+    /// Returns the first read that returned a written number as a string, or the reverse. Returns
+    /// `None` if numeric strings were both written and read, since they are then real strings.
     pub(crate) fn other_spelling(&self) -> Option<OtherSpelling> {
         let numbers = self.texts_of_numbers();
         if numbers.is_empty() {
@@ -78,7 +77,7 @@ impl Transactions {
                 _ => None,
             })
             .collect();
-        // What was written, by what may have been read of it.
+        // Maps each unwritten value to the written value that differs from it only in quoting.
         let others: FxHashMap<Value, Value> = numbers
             .iter()
             .filter_map(|(&text, &number)| Some((text, number?)))
@@ -113,8 +112,8 @@ impl Transactions {
         found
     }
 
-    /// Whether something may stand around the values that reads returned, or around those that were
-    /// written: nobody wrote any of the first that were read, and not all values are numbers.
+    /// Returns whether read or written values may be wrapped in an envelope: none of the first
+    /// values read was ever written, and not all values are numbers.
     pub(crate) fn may_be_wrapped(&self) -> bool {
         let reads = (0..self.len() as u32)
             .filter(|&place| self.transactions[place as usize].outcome == Outcome::Ok)
@@ -132,7 +131,7 @@ impl Transactions {
         has_texts && !seen.is_empty() && !self.steps.iter().any(is_seen)
     }
 
-    /// The values that are texts of numbers, each with the number if it is a value here, too.
+    /// Maps each numeric string to the value of its number, if the history may contain that number.
     fn texts_of_numbers(&self) -> FxHashMap<Value, Option<Value>> {
         let of_text = |(value, text): (Value, &str)| {
             let number = number_of(text)?;
@@ -141,10 +140,10 @@ impl Transactions {
         self.text_values().filter_map(of_text).collect()
     }
 
-    /// The same transactions where such texts are their numbers.
+    /// Returns a copy in which numeric strings are replaced by their numbers.
     ///
     /// # Errors
-    /// Those of [`Builder::finish`].
+    /// The same as for [`TxnHistoryBuilder::finish`].
     pub(crate) fn with_texts_as_numbers(&self) -> Result<Transactions, Refused> {
         let mut builder = Builder::like(self);
         let mut known: FxHashMap<Value, Value> = FxHashMap::default();
@@ -155,7 +154,7 @@ impl Transactions {
             })
         };
         let mut places: Vec<u32> = (0..self.len() as u32).collect();
-        // In the order in which a file gives them.
+        // Add the transactions in completion line order, as the line scanner does.
         places.light_sort_by_key(|&place| {
             let [begin, end] = self.transactions[place as usize].lines;
             (end.wrapping_sub(1), begin)

@@ -1,7 +1,7 @@
-//! Elements that were appended again after a failed append.
+//! Handles list elements that were appended again after a failed append.
 //!
-//! A reader of uncommitted data may have seen either of them. The lists are ordered as if nobody
-//! had seen the failed one, so what is wrong with that order may be no fault of the store.
+//! At read uncommitted, a read may have observed either attempt. Lists are ordered as if no read
+//! observed the failed one, so a violation in that order may be a false positive.
 
 use rustc_hash::FxHashSet;
 
@@ -13,15 +13,15 @@ use super::part::part;
 use super::ruling::{Ruling, ruling};
 use super::writers::Writers;
 
-/// Why read uncommitted is undecided then.
+/// The explanation for read uncommitted being undecided because of a retried append.
 pub(super) const OPEN: &str = "a client appended the same element again after a failed append, so the checker cannot tell \
      which attempt a read observed; append each element only once";
 
-/// Transactions of which all orders are tried, many times for one witness.
+/// Maximum number of transactions for brute force, which runs many times per witness.
 const TRIED_MAX: usize = 6;
 
-/// Whether read uncommitted, which seems to be broken, is broken whichever of such appends was
-/// seen.
+/// Returns whether an apparent violation of read uncommitted stands whichever attempt of a retried
+/// append was observed.
 pub(super) fn is_broken_anyway(all: &Transactions, level: Level, budget: &mut u64) -> bool {
     let retried = writers(all);
     if retried.is_empty() {
@@ -36,7 +36,7 @@ pub(super) fn is_broken_anyway(all: &Transactions, level: Level, budget: &mut u6
     matches!(ruling(&facts, level, budget), Ruling::Broken(_))
 }
 
-/// The transactions that appended what a failed one had appended, too, and the failed ones.
+/// Returns the transactions, failed or not, that appended an element that was retried.
 fn writers(all: &Transactions) -> FxHashSet<u32> {
     let appends = |place: u32| {
         all.steps(place).iter().filter_map(|packed| match packed.step() {

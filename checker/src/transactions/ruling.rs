@@ -1,4 +1,5 @@
-//! Whether one level holds.
+//! Checks one isolation level: first for direct anomalies, then for missed writes and dependency
+//! cycles, and finally by searching the unknown version orders.
 
 use super::edges::Points;
 use super::facts::Facts;
@@ -7,30 +8,31 @@ use super::retried;
 use super::search::{Found, search};
 use super::visible::{Missed, visible};
 
-/// The answer for one level.
+/// The result of checking one isolation level.
 #[derive(Debug, Clone)]
 pub(super) enum Ruling {
-    /// It holds, as this order of the level's points shows.
+    /// The level holds, as this order of the graph's vertices shows.
     Holds(Vec<u32>),
     Broken(Breach),
-    /// The budget ended first.
+    /// The budget ran out, or the result is inconclusive.
     Unknown,
 }
 
-/// What breaks a level.
+/// The kind of evidence that a level is violated.
 #[derive(Debug, Clone)]
 pub(super) enum Breach {
-    /// A fault that needs no order.
+    /// An anomaly that needs no cycle search.
     Fault,
-    /// A reader saw a transaction, but not all of its writes.
+    /// A reader missed a write of a transaction that is visible to it.
     Missed(Missed),
-    /// Transactions that must come before each other.
+    /// The dependency graph has a cycle.
     Circle,
-    /// Transactions that no order explains, although none must come before itself.
+    /// No order explains these transactions, although their certain dependencies are acyclic.
     NoOrder(Vec<u32>),
 }
 
-/// `level` is a distinct one. Each step of `budget` is an edge that is looked at.
+/// Checks `level`, whose isolation must be in `Isolation::DISTINCT`. A step of `budget` is one edge
+/// visit.
 pub(super) fn ruling(facts: &Facts<'_>, level: Level, budget: &mut u64) -> Ruling {
     let found = ruling_of_committed(facts, level, budget);
     let is_doubtful =
@@ -41,7 +43,7 @@ pub(super) fn ruling(facts: &Facts<'_>, level: Level, budget: &mut u64) -> Rulin
     found
 }
 
-/// The same, if nobody saw a failed append that was made again.
+/// Checks `level`, assuming that no read observed a failed append that was later retried.
 fn ruling_of_committed(facts: &Facts<'_>, level: Level, budget: &mut u64) -> Ruling {
     if facts.faults.weakest_refuted().is_some_and(|refuted| refuted <= level.isolation) {
         return Ruling::Broken(Breach::Fault);

@@ -20,11 +20,11 @@ use self::written::Written;
 use super::data::{Builder, Ended, Key, Outcome, Refused, Seen, Transactions, Value};
 use crate::sorting::LightSort as _;
 
-/// The transactions of a file; `None` if it has another shape. `begins_empty` says that the store was
-/// empty before them.
+/// Parses the transactions of a file, or returns `None` if the fast parser does not support its
+/// format. `starts_empty` declares that the store was initially empty.
 ///
 /// # Errors
-/// If the source cannot be read.
+/// Fails if the source cannot be read.
 pub fn scan(
     source: impl BufRead,
     begins_empty: bool,
@@ -32,21 +32,21 @@ pub fn scan(
     Ok(scan_lines(source, begins_empty)?.map(|read| read.map(|scanned| scanned.transactions)))
 }
 
-/// Transactions, and what else their lines say.
+/// The transactions of a scanned file, and whether their timestamps have ties.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Scanned {
-    /// The transactions, by their times.
+    /// The transactions, in invocation order.
     pub transactions: Transactions,
-    /// Whether a transaction ended when the next one began, so that only the order of the lines says
-    /// which was first.
+    /// Whether a completion and the next invocation have the same timestamp, so that only line
+    /// order separates them.
     pub has_ties: bool,
 }
 
-/// [`scan`] with what else the lines say.
+/// Like [`scan`], but also reports whether timestamps have ties.
 ///
 /// # Errors
-/// If the source cannot be read.
+/// Fails if the source cannot be read.
 pub fn scan_lines(
     mut source: impl BufRead,
     begins_empty: bool,
@@ -63,14 +63,14 @@ pub fn scan_lines(
     Ok(scan.finish().map(|read| read.map(|transactions| Scanned { transactions, has_ties })))
 }
 
-/// A transaction whose end has not come yet.
+/// The latest invocation of a process, and whether it is still pending.
 #[derive(Debug, Clone)]
 struct Open {
     invoked_ns: u64,
     line: u32,
-    /// Its value as it stands in the file.
+    /// The invocation's value, as written in the file.
     asked: Vec<u8>,
-    /// What it was asked to write, unless it was asked for by a word.
+    /// Hash of the values to be written; `None` if the request is only a name such as `:read`.
     written: Option<Written>,
     state: State,
 }
@@ -79,7 +79,7 @@ struct Open {
 enum State {
     Idle,
     Open,
-    /// After an unknown outcome, a process does nothing more.
+    /// The process had an indeterminate outcome and invokes nothing further.
     Retired,
 }
 
@@ -89,24 +89,24 @@ pub(crate) struct Scan {
     open: FxHashMap<u64, Open>,
     lines: u32,
     clock: Clock,
-    /// Whether the lines are EDN; unknown before the first one.
+    /// Whether the file is EDN; `None` before the first operation.
     is_edn: Option<bool>,
-    /// The bracket around all operations, and whether it was closed.
+    /// The closing bracket that is expected, if the operations are wrapped in a list.
     closer: Option<u8>,
     is_closed: bool,
-    /// The last index, where lines of EDN have one.
+    /// The `:index` of the previous EDN line; the outer `None` means that there was no line yet.
     last_index: Option<Option<u64>>,
-    /// What is not a transaction, if anybody wants it.
+    /// Collects nemesis events and errors, if the caller asked for them.
     aside: Option<Aside>,
-    /// Keys that were seen as empty lists.
+    /// The keys from which an empty list was read.
     empty: FxHashSet<Key>,
     list: Vec<Value>,
     name: String,
-    /// What the transaction that was taken last has written.
+    /// Hash of the values that the most recently parsed transaction wrote.
     written: Written,
 }
 
-/// What stands in one line.
+/// The fields of one history line.
 #[derive(Default)]
 struct Line<'l> {
     kind: Option<&'l [u8]>,
@@ -117,14 +117,14 @@ struct Line<'l> {
     f: Option<&'l [u8]>,
     value: Option<&'l [u8]>,
     error: Option<&'l [u8]>,
-    /// Whether the value was taken already.
+    /// Whether the value has already been parsed into the builder.
     is_taken: bool,
-    /// What the value writes, if it is known to be a transaction.
+    /// Hash of the written values, if the value was already validated as a transaction.
     checked: Option<Written>,
 }
 
 impl Scan {
-    /// For the lines of a file.
+    /// Creates a scanner for a history file.
     pub(crate) fn of_file(begins_empty: bool) -> Scan {
         let mut scan = Scan::default();
         if begins_empty {
@@ -133,44 +133,45 @@ impl Scan {
         scan
     }
 
-    /// For lines in the order of a recorder's queue, of a store that is empty at first.
+    /// Creates a scanner for lines in the order of a recorder's queue, for a store that starts
+    /// empty.
     pub(super) fn of_queue() -> Scan {
         let mut scan = Scan::of_file(true);
         scan.clock.is_queue = true;
         scan
     }
 
-    /// Keeps what stands beside the transactions.
+    /// Makes the scanner also collect nemesis events and errors.
     pub(crate) fn with_aside(self) -> Scan {
         Scan { aside: Some(Aside::default()), ..self }
     }
 
-    /// What was kept.
+    /// Returns the collected nemesis events and errors, and stops collecting.
     pub(crate) fn take_aside(&mut self) -> Aside {
         self.aside.take().unwrap_or_default()
     }
 
-    /// How many transactions have ended.
+    /// Returns the number of completed transactions.
     pub(super) fn n_ended(&self) -> usize {
         self.builder.len()
     }
 
-    /// How many lines there were.
+    /// Returns the number of lines consumed so far.
     pub(crate) fn n_lines(&self) -> u32 {
         self.lines
     }
 
-    /// Whether the lines are EDN.
+    /// Returns whether the file has turned out to be EDN rather than JSON.
     pub(crate) fn is_edn(&self) -> bool {
         self.is_edn == Some(true)
     }
 
-    /// Whether a transaction ended when the next one began.
+    /// Returns whether a completion and the next invocation had the same timestamp.
     pub(crate) fn has_ties(&self) -> bool {
         self.clock.has_ties
     }
 
-    /// Takes a line; `None` if it has another shape.
+    /// Parses one line. Returns `None` if the fast parser does not support it.
     pub(crate) fn line(&mut self, bytes: &[u8]) -> Option<()> {
         self.lines = self.lines.checked_add(1)?;
         let Some(mut cursor) = self.begin(bytes)? else { return Some(()) };
@@ -190,7 +191,8 @@ impl Scan {
         self.operation(&line, bytes)
     }
 
-    /// The place behind the first bracket of an operation; `Some(None)` for an empty line.
+    /// Returns a cursor just past the opening brace of the line's operation, or `Some(None)` if the
+    /// line has no operation.
     fn begin<'l>(&mut self, bytes: &'l [u8]) -> Option<Option<Cursor<'l>>> {
         let is_edn = self.is_edn.unwrap_or_default();
         let mut cursor = Cursor::new(bytes, is_edn);
@@ -213,7 +215,7 @@ impl Scan {
         cursor.at += 1;
         let is_keyword = cursor.next()? == b':';
         cursor.is_edn = *self.is_edn.get_or_insert(is_keyword);
-        // An array of JSON is made plain before it comes here.
+        // A JSON array of operations is converted to plain lines before it reaches the scanner.
         let is_known = cursor.is_edn == is_keyword && (is_keyword || self.closer.is_none());
         is_known.then_some(Some(cursor))
     }
@@ -224,7 +226,7 @@ impl Scan {
             cursor.expect(b':')?;
         }
         let next = cursor.next()?;
-        // What stands twice is an error, which another reader names.
+        // A duplicate field is an error, which the general parser reports.
         match name {
             b"type" if line.kind.is_none() => line.kind = Some(cursor.name()?),
             b"f" if line.f.is_none() => line.f = Some(cursor.name()?),
@@ -253,9 +255,9 @@ impl Scan {
             }
             b"error" if line.error.is_none() => line.error = Some(cursor.skip()?),
             b"node" if !cursor.is_edn => drop(cursor.name()?),
-            // Only runs have it.
+            // Only live runs have this field.
             b"link" if self.clock.is_queue => drop(cursor.skip()?),
-            // A nemesis has fields of its own.
+            // Nemesis events may have arbitrary fields.
             _ if line.is_named_process => drop(cursor.skip()?),
             _ => return None,
         }
@@ -264,7 +266,7 @@ impl Scan {
 
     fn operation(&mut self, line: &Line<'_>, bytes: &[u8]) -> Option<()> {
         let is_edn = self.is_edn();
-        // Indices are the order of EDN.
+        // The `:index` field defines the order in EDN, so it must increase from line to line.
         if is_edn && !self.clock.is_queue {
             let last = self.last_index.replace(line.index);
             let is_next = last.is_none_or(|last| last.is_some() == line.index.is_some())
@@ -324,7 +326,7 @@ impl Scan {
             self.steps(&mut cursor, true)?;
             cursor.is_at_end().then_some(())?;
         }
-        // The history says what it means if a write is answered with another value.
+        // Leave it to the general parser if the response writes other values than the request.
         (self.clock.is_queue || asked.is_none_or(|asked| asked == self.written)).then_some(())?;
         if let (Some(aside), Some(error)) = (&mut self.aside, line.error) {
             aside.keep_error(number, error);
@@ -333,8 +335,8 @@ impl Scan {
         Some(())
     }
 
-    /// Whether a transaction is asked for, perhaps by a word: `:read`. What that did is known only if it
-    /// succeeds.
+    /// Validates the value of an invocation and returns the hash of its writes. The value may be
+    /// just a name such as `:read`, whose operations are known only on success.
     fn check_asked(&self, line: &Line<'_>) -> Option<Option<Written>> {
         if line.checked.is_some() {
             return Some(line.checked);
@@ -347,7 +349,8 @@ impl Scan {
         cursor.is_at_end().then_some(written)
     }
 
-    /// The parts of a transaction; without its reads if nobody knows what they saw.
+    /// Parses the micro-operations of a transaction into the builder, skipping reads unless
+    /// `with_reads` is set.
     fn steps(&mut self, cursor: &mut Cursor<'_>, with_reads: bool) -> Option<()> {
         self.written = Written::default();
         cursor.expect(b'[')?;
@@ -384,7 +387,7 @@ impl Scan {
         Some(self.builder.key(&self.name))
     }
 
-    /// The text of a word as JSON, in which EDN's keywords keep their colon.
+    /// Stores a string or keyword in `self.name` as a JSON string. EDN keywords keep their colon.
     fn name(&mut self, word: Word<'_>) -> Option<()> {
         let (begin, name) = match word {
             Word::Text(name) => ("\"", name),
@@ -435,7 +438,7 @@ impl Scan {
         Some(())
     }
 
-    /// All of them; `None` if there was no line, or the file ends too early.
+    /// Returns the history, or `None` if the file is empty, truncated or needs the general parser.
     pub(crate) fn finish(mut self) -> Option<Result<Transactions, Refused>> {
         if self.closer.is_some() && !self.is_closed {
             return None;
@@ -453,16 +456,16 @@ impl Scan {
                 outcome: Outcome::Unknown,
             });
         }
-        // A register that holds an empty list does not hold nothing.
+        // In a register, an empty list differs from null, which this parser cannot represent.
         if self.builder.writes_any_of(&self.empty) {
             return None;
         }
-        // A file without lines says nothing of its shape.
+        // An empty file has no recognisable format.
         self.clock.has_times.map(|_| self.builder.finish())
     }
 }
 
-/// Goes past a transaction.
+/// Validates and skips the micro-operations of a transaction. Returns the hash of its writes.
 fn check(cursor: &mut Cursor<'_>) -> Option<Written> {
     let mut written = Written::default();
     cursor.expect(b'[')?;
@@ -474,7 +477,8 @@ fn check(cursor: &mut Cursor<'_>) -> Option<Written> {
         key(cursor.word()?)?;
         cursor.has_more(false, b']')?.then_some(())?;
         if cursor.next()? == b'[' {
-            // What a read will see is not known yet, but some clients write an empty list.
+            // A read's result is not known yet, but some clients send an empty list as a
+            // placeholder.
             cursor.at += 1;
             (!cursor.has_more(true, b']')?).then_some(())?;
         } else if matches!(what, b"r" | b"read") {
@@ -487,7 +491,7 @@ fn check(cursor: &mut Cursor<'_>) -> Option<Written> {
     Some(written)
 }
 
-/// What a step does; its key stands behind it.
+/// Parses the start of a micro-operation and returns its function, leaving the cursor at the key.
 fn begin_step<'l>(cursor: &mut Cursor<'l>) -> Option<&'l [u8]> {
     cursor.expect(b'[')?;
     cursor.has_more(true, b']')?.then_some(())?;
@@ -495,7 +499,7 @@ fn begin_step<'l>(cursor: &mut Cursor<'l>) -> Option<&'l [u8]> {
     cursor.has_more(false, b']')?.then_some(what)
 }
 
-/// A key, which cannot be nothing.
+/// Returns `token` if it is a valid key, which null is not.
 fn key(word: Word<'_>) -> Option<Word<'_>> {
     (word != Word::Nothing).then_some(word)
 }

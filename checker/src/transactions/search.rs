@@ -1,14 +1,13 @@
-//! Looks for an order of all transactions where the order of some writes is open.
+//! Searches for a valid order of all transactions when some version orders are unknown.
 //!
-//! There is always a complete order, which keeps everything that is certain. It breaks a rule where
-//! a write stands between another one and its reader, or where two writers of a key run at the same
-//! time. Then one of the two writes must come first, and that is a choice. One way is guessed, and
-//! the order is changed around it, until nothing is broken. A circle shows which choices cannot all
-//! be right. That is remembered, and the search goes back to where the newest of them was open. A
-//! circle that rests on no guess proves that there is no order.
+//! The search maintains a total order that respects all certain edges. That order breaks a rule if
+//! a write lies between another write and its reader or, under snapshot isolation, if two writers
+//! of a key overlap. The order of those two writes becomes a solver variable. The search decides it
+//! and repairs the total order until no rule is broken. A cycle is a conflict: the solver learns a
+//! clause and backjumps. A conflict that depends on no decision proves that no order exists.
 //!
-//! So the work grows with what is wrong in the first order, not with the number of open pairs. The
-//! first order follows the clock, and real stores nearly do.
+//! The work therefore grows with the flaws of the initial order, not with the number of unordered
+//! pairs. The initial order follows real time, which real stores nearly do.
 
 pub(super) mod choices;
 pub(super) mod sequence;
@@ -23,18 +22,19 @@ use super::level::Isolation;
 
 const NONE: u32 = u32::MAX;
 
-/// What the search found.
+/// The result of a search for a valid order.
 #[derive(Debug)]
 pub(super) enum Found {
-    /// An order of all points.
+    /// A valid order of all vertices.
     Order(Vec<u32>),
-    /// No order of these transactions keeps the rules.
+    /// No order of these transactions satisfies the level.
     Impossible(Vec<u32>),
-    /// The budget ended.
+    /// The search gave up, usually because the budget ran out.
     Unknown,
 }
 
-/// `graph` has no circle. Each step of `budget` is an edge that is looked at.
+/// Searches for version orders whose edges add no cycle to `graph`, which must be acyclic. A step
+/// of `budget` is one edge visit.
 pub(super) fn search(points: &Points<'_, '_>, graph: &Graph, budget: &mut u64) -> Found {
     let Some(order) = graph.order_by(wishes(points)) else { return Found::Unknown };
     let sequence = Sequence::new(graph, order, *budget, points.facts.stop);
@@ -48,8 +48,9 @@ pub(super) fn search(points: &Points<'_, '_>, graph: &Graph, budget: &mut u64) -
     }
 }
 
-/// A transaction comes early if it, or one that read from it, ended early. One that nobody saw end
-/// took as long as others do, if at all.
+/// Returns the priority of each vertex in the initial order. A commit comes early if its
+/// transaction, or one that read from it, completed early. A transaction that never completed is
+/// assumed to take the mean duration.
 pub(super) fn wishes<'a>(points: &'a Points<'_, '_>) -> impl Fn(u32) -> u64 + 'a {
     let facts = points.facts;
     let transactions = &facts.all.transactions;
@@ -75,8 +76,8 @@ pub(super) fn wishes<'a>(points: &'a Points<'_, '_>) -> impl Fn(u32) -> u64 + 'a
             }
         }
     }
-    // A helping point that leads to a writer has time until then. If it came at once, all of its
-    // row would stand between any two points of the first second.
+    // A fan-out vertex gets the time of the writer that it leads to. With priority 0, its whole
+    // chain would lie between any two early vertices.
     let rows: FxHashMap<u32, u64> =
         points.fan_rows().map(|(point, writer)| (point, ends[writer as usize])).collect();
     move |point| match points.transaction(point) {
@@ -90,7 +91,7 @@ pub(super) fn wishes<'a>(points: &'a Points<'_, '_>) -> impl Fn(u32) -> u64 + 'a
 
 enum End {
     Budget,
-    /// No order, for these reasons.
+    /// No order exists, as the reasons with these ids prove.
     Impossible(Vec<u32>),
 }
 
@@ -98,31 +99,31 @@ struct Search<'s, 'f, 'a> {
     points: &'s Points<'f, 'a>,
     sequence: Sequence<'s>,
     choices: Choices,
-    /// The choice of two versions of a key, the smaller number first. Its first way is that order.
+    /// For each pair of versions of a key, smaller id first, the literal that asserts this order.
     numbers: FxHashMap<(u32, u32), Way>,
-    /// The two versions of each choice.
+    /// The two versions that each solver variable orders.
     pairs: Vec<(u32, u32)>,
-    /// How many edges there were before each guess.
+    /// The number of added edges before each decision.
     n_edges: Vec<usize>,
-    /// The versions of each key that is open, in order.
+    /// For each key with an unknown version order, its versions in the current order.
     lists: Vec<Vec<u32>>,
-    /// The list of each version, and its place there.
+    /// For each version, its list in `version_lists` and its index there.
     listed: Vec<(u32, u32)>,
     readers: Readers,
-    /// Versions to look at.
+    /// The versions to recheck.
     queue: Vec<u32>,
     is_queued: Vec<bool>,
 }
 
-/// Something that the order gets wrong.
+/// Two adjacent versions whose current order breaks a rule.
 struct Broken {
-    /// The order of the two writes as it is.
+    /// The literal for the current order of the two versions.
     way: Way,
-    /// Whether that is probably right.
+    /// Whether the current order is probably right, so that it should be tried first.
     keep: bool,
 }
 
-/// Who read each version.
+/// An index from each version to the transactions that read it.
 struct Readers {
     begins: Vec<u32>,
     readers: Vec<u32>,
@@ -215,7 +216,8 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
                     };
                     match self.choices.is_right(broken.way) {
                         Some(true) => self.order_readers(broken.way)?,
-                        // The order keeps what was chosen.
+                        // Should not happen, since the order respects every assigned literal; give
+                        // up.
                         Some(false) => return Err(End::Budget),
                         None => {
                             self.n_edges.push(self.sequence.n_added());
@@ -241,13 +243,13 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         }
     }
 
-    /// The two versions in the order of a way.
+    /// Returns the two versions of `literal`, in the order that it asserts.
     fn pair(&self, way: Way) -> (u32, u32) {
         let (one, two) = self.pairs[way as usize / 2];
         if way.is_multiple_of(2) { (one, two) } else { (two, one) }
     }
 
-    /// Puts the first writer before the second; `false` if that cannot be.
+    /// Adds the ww edge that `literal` implies. Returns `false` if that caused a conflict.
     fn order_writers(&mut self, way: Way) -> Result<bool, End> {
         let (first, second) = self.pair(way);
         let (writer, follower) = (self.writer(first), self.writer(second));
@@ -257,8 +259,7 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         self.insert((self.points.end(writer), next), way)
     }
 
-    /// Puts the readers of the first version before the second writer, where that is not so
-    /// already.
+    /// Adds the rw edges that `literal` implies and the current order does not yet respect.
     fn order_readers(&mut self, way: Way) -> Result<(), End> {
         let (first, second) = self.pair(way);
         let follower = self.writer(second);
@@ -273,7 +274,8 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         Ok(())
     }
 
-    /// Whether the order has room for an edge. If not, something was learned from it.
+    /// Adds an edge that `literal` implies. If it would close a cycle, learns from the conflict and
+    /// returns `false`.
     fn insert(&mut self, edge: (u32, u32), way: Way) -> Result<bool, End> {
         match self.sequence.insert(edge, way) {
             Ok(moved) => {
@@ -299,7 +301,8 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         self.points.facts.versions[version as usize].transaction
     }
 
-    /// The way that has these versions in this order.
+    /// Returns the literal that orders version `first` before `second`, creating its variable if
+    /// needed.
     fn way(&mut self, first: u32, second: u32) -> Way {
         let pair = (first.min(second), first.max(second));
         let way = *self.numbers.entry(pair).or_insert_with(|| {
@@ -309,7 +312,8 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         if first < second { way } else { other(way) }
     }
 
-    /// What the order gets wrong between a version and the next one: the choice between them.
+    /// Checks `version` against its successor and returns the pair if their current order breaks a
+    /// rule.
     fn broken(&mut self, version: u32) -> Option<Broken> {
         let (list, number) = self.listed[version as usize];
         let next = *self.lists[list as usize].get(number as usize + 1)?;
@@ -322,7 +326,7 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         }
         let mut readers = self.readers.of_version(version).iter().copied();
         let late = readers.find(|&reader| self.begin_of(reader) > next_end)?;
-        // Against the clock is rarely right, even where the level allows it.
+        // An order that contradicts real time is rarely right, even if the level allows it.
         let times = &self.points.facts.times;
         let (keep_is_odd, swap_is_odd) =
             (times.is_before(follower, late), times.is_before(writer, follower));
@@ -331,7 +335,7 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         Some(Broken { way: self.way(version, next), keep })
     }
 
-    /// The transactions on all circles that lead to these reasons.
+    /// Returns the transactions on all cycles from which these reasons were derived.
     fn involved(&self, reasons: Vec<u32>) -> Vec<u32> {
         let points = self.choices.involved(reasons).into_iter();
         let mut involved: Vec<u32> =
@@ -341,8 +345,7 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         involved
     }
 
-    /// Sorts the versions of transactions that got other places, and looks again at what they
-    /// touch.
+    /// Re-sorts the versions of the moved transactions and queues the affected versions.
     fn look_again(&mut self, moved: &[u32]) {
         let facts = self.points.facts;
         for &point in moved {
@@ -371,7 +374,7 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         }
     }
 
-    /// Moves a version to where it belongs among those of its key.
+    /// Moves `version` to its current position among the versions of its key.
     fn sort(&mut self, version: u32) {
         let facts = self.points.facts;
         let (list, number) = self.listed[version as usize];

@@ -1,4 +1,4 @@
-//! What is wrong without any order of transactions, in words that show what was read.
+//! Explains direct anomalies in sentences that quote what the transactions read.
 
 use super::data::{Key, Step, Value};
 use super::fault::Fault;
@@ -9,7 +9,7 @@ pub(super) fn fault_name(fault: &Fault) -> &'static str {
         Fault::NeverWritten { .. } => "garbage read (a value that was never written)",
         Fault::Doubled { .. } => "duplicate element",
         Fault::Disagree { .. } => "incompatible orders of one list",
-        // G0 needs two transactions.
+        // G0 is a cycle, which needs two transactions.
         Fault::Mixed { one, other, .. } if one == other => "mixed writes (reordered appends)",
         Fault::Mixed { .. } => "mixed writes (G0)",
         Fault::Undone { .. } => "aborted read (G1a)",
@@ -89,7 +89,7 @@ impl Told<'_> {
 }
 
 impl Told<'_> {
-    /// Why a value that nobody wrote was not there before the first transaction.
+    /// Explains why a value that no transaction wrote cannot be an initial value.
     fn not_before(&self, fault: &Fault, other: u32) -> String {
         let Fault::NeverWritten { reader, key, value, .. } = *fault else { return String::new() };
         if self.facts.all.begins_empty {
@@ -116,7 +116,7 @@ impl Told<'_> {
         }
     }
 
-    /// Two lists of which neither is the begin of the other.
+    /// Explains two list reads of which neither is a prefix of the other.
     fn disagreement(&self, reader: u32, key: Key) -> String {
         let part = self.facts.all;
         let name = part.key_name(key);
@@ -146,7 +146,7 @@ impl Told<'_> {
         format!("{}, but no order of the appends produces that list", self.read(reader, key, None))
     }
 
-    /// What a transaction had written, and what it read then.
+    /// Explains a read that does not reflect its own transaction's earlier writes.
     fn own_missed(&self, reader: u32, key: Key) -> String {
         let part = self.facts.all;
         let mut own: Vec<Value> = Vec::new();

@@ -1,21 +1,21 @@
-//! What keys held before the first transaction, as proofs take it.
+//! Infers the initial state of each key, for verifying proofs.
 //!
-//! A store may have been in use before its history began. What nobody wrote and all could see was
-//! there at the start: one value of a register, or the first elements of a list.
+//! A store may have been in use before its history began. A value that was read but never written
+//! is taken to be initial: one value of a register, or the leading elements of a list.
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::data::{Key, Outcome, Step, Transactions, Value};
 
-/// What one key held.
+/// The contents of one key before the first transaction.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Start {
     pub(super) value: Option<Value>,
     pub(super) list: Vec<Value>,
 }
 
-/// The keys that were not empty. Where reads say different things, no start is right, and so it does
-/// not matter which one is taken.
+/// Returns the initial state of each key that did not start empty. If reads disagree, no initial
+/// state is valid, so the choice does not matter.
 pub(super) fn starts(all: &Transactions) -> FxHashMap<Key, Start> {
     let mut starts: FxHashMap<Key, Start> = FxHashMap::default();
     if all.begins_empty {

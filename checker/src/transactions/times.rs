@@ -1,22 +1,23 @@
-//! Which transactions ended before others began, and which came first in one client.
+//! Computes the real-time order and the session order of transactions.
 //!
-//! A transaction that began after another one ended is later in real time. There are far too many
-//! such pairs to name, so a chain of moments stands between them: the end of a transaction leads to
-//! the next moment, and each moment leads to the transactions that begin after it.
+//! A transaction follows another in real time if it was invoked after the other completed. There
+//! are quadratically many such pairs, so a chain of *barrier* vertices represents them: each
+//! completion leads to the next barrier, and each barrier leads to the transactions invoked after
+//! it.
 //!
-//! What one client did is a *session*. Nobody knows when a transaction of unknown outcome happens,
-//! and the client goes on as another one: its session ends there. What a client does at once has no
-//! order.
+//! A *session* is the sequence of one client's transactions. An indeterminate transaction may take
+//! effect at any time, so it ends its session, and the client continues in a new one. Concurrent
+//! transactions of one client are unordered.
 
 use rustc_hash::FxHashMap;
 
 use super::data::{Outcome, Transaction, Transactions};
 
-/// For transactions without a neighbour, and for those that never ended.
+/// Marks a missing predecessor or barrier.
 pub(super) const NONE: u32 = u32::MAX;
 
-/// The session of each transaction, given in the order in which they began. `clients` names
-/// the client of each process that is not one of its own.
+/// Returns the session id of each transaction, which must be in invocation order. `clients` maps a
+/// process to its client where the two differ.
 pub(super) fn sessions(transactions: &[Transaction], clients: &FxHashMap<u64, u64>) -> Vec<u32> {
     let mut open: FxHashMap<u64, u32> = FxHashMap::default();
     let mut n_sessions = 0;
@@ -34,17 +35,17 @@ pub(super) fn sessions(transactions: &[Transaction], clients: &FxHashMap<u64, u6
     transactions.iter().map(&mut session).collect()
 }
 
-/// The transactions of one session that have no later one between them and the next.
+/// The latest transactions of one session: the candidates for a direct predecessor of the next one.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Recent(Vec<u32>);
 
 impl Recent {
-    /// Those that ended before this one began, which comes later than all that were asked for.
+    /// Returns the direct session predecessors of `txn`. Calls must come in invocation order.
     pub(super) fn before(&mut self, all: &Transactions, place: u32) -> impl Iterator<Item = u32> {
         let ended = move |first: u32, second: u32| {
             let [one, other] = [first, second].map(|place| &all.transactions[place as usize]);
-            // One clock stamps both, and a client asks again after it got its answer. Where the
-            // times are equal, the lines of the file tell whether it did.
+            // One clock stamps both transactions, so there is no clock error. If the times are
+            // equal, line order shows whether the completion came first.
             let is_touching = one.returned_ns == other.invoked_ns && one.lines[1] <= other.lines[0];
             first < second && (one.returned_ns < other.invoked_ns || is_touching)
         };
@@ -62,19 +63,19 @@ impl Recent {
 
 #[derive(Debug, Default)]
 pub(super) struct Times {
-    /// A transaction that the same client had done before; none of the session stands between them.
+    /// A direct session predecessor of each transaction, or [`NONE`].
     pub(super) previous: Vec<u32>,
-    /// Further ones, of clients that do several at once: the earlier and the later one.
+    /// Further (predecessor, successor) pairs, for clients with concurrent transactions.
     pub(super) also_previous: Vec<(u32, u32)>,
-    /// The last moment before it began.
+    /// For each transaction, the last barrier before its invocation.
     pub(super) after: Vec<u32>,
-    /// The first moment after it ended.
+    /// For each transaction, the first barrier after its completion.
     pub(super) before: Vec<u32>,
     pub(super) n_moments: u32,
 }
 
 impl Times {
-    /// `committed` says who happened at all.
+    /// Computes the session and real-time order among the `committed` transactions.
     pub(super) fn of(all: &Transactions, committed: &[bool]) -> Times {
         let n = all.len();
         let mut times = Times { after: vec![NONE; n], before: vec![NONE; n], ..Times::default() };
@@ -118,7 +119,7 @@ impl Times {
         }
     }
 
-    /// Whether the first ended before the second began.
+    /// Returns whether `first` completed before `second` was invoked.
     pub(super) fn is_before(&self, first: u32, second: u32) -> bool {
         let (before, after) = (self.before[first as usize], self.after[second as usize]);
         before != NONE && after != NONE && before <= after

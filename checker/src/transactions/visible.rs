@@ -1,14 +1,15 @@
-//! Up to causal consistency a rule has the same form: a reader sees another transaction, and so it
-//! must not read a key in a version that is older than the other's.
+//! Applies the visibility rules of the levels up to causal consistency. They all have one form: if
+//! a transaction is visible to a reader, the reader must not read an older version of any key that
+//! it wrote.
 //!
-//! | level | a transaction sees |
+//! | level | visible transactions |
 //! |---|---|
-//! | monotonic read committed | those it has read from so far |
-//! | read atomic | those it reads from; earlier ones of its client, or all that ended before it began |
-//! | causal consistency | the same, and whatever those saw |
+//! | monotonic read committed | those that the reader has read from so far |
+//! | read atomic | those that it reads from, and its session or real-time predecessors |
+//! | causal consistency | the transitive closure of those of read atomic |
 //!
-//! Where the order of the two versions is known, the rule is kept or broken at once. Where it is
-//! open, the rule orders them, and a circle of such orders breaks the level (Biswas and Enea 2019).
+//! If the order of the two versions is known, the rule is checked directly. Otherwise the rule
+//! orders them, and a cycle of such edges violates the level (Biswas and Enea 2019).
 
 use rustc_hash::FxHashMap;
 
@@ -18,10 +19,10 @@ use super::facts::{Facts, INITIAL, LOOSE, Read};
 use super::level::{Isolation, Level, Order};
 use super::times::{NONE, Recent};
 
-/// Up to so many reads, all pairs are compared.
+/// Maximum number of reads in a transaction for which all pairs are compared directly.
 const FEW: usize = 16;
 
-/// A reader saw another transaction, but missed one of its writes.
+/// A read that missed a write of a transaction that is visible to the reader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Missed {
     pub(super) reader: u32,
@@ -29,14 +30,15 @@ pub(super) struct Missed {
     pub(super) key: Key,
 }
 
-/// What follows from who sees whom.
+/// The violations and the inferred ww edges that the visibility rules yield.
 #[derive(Debug, Default)]
 pub(super) struct Visible {
     pub(super) missed: Vec<Missed>,
     pub(super) forced: Vec<Forced>,
 }
 
-/// `None` if that takes more than `steps`.
+/// Applies the visibility rules of `level`. Returns `None` if the check is cancelled or needs more
+/// than `steps`.
 pub(super) fn visible(facts: &Facts<'_>, level: Level, steps: &mut u64) -> Option<Visible> {
     let mut found = Visible::default();
     match level.isolation {
@@ -67,8 +69,8 @@ pub(super) fn visible(facts: &Facts<'_>, level: Level, steps: &mut u64) -> Optio
 }
 
 impl Visible {
-    /// The reader sees the transaction that left `newer`, and read another version of its key.
-    /// Returns whether that breaks the rule.
+    /// Applies the rule to one read, given that the writer of version `newer` is visible to
+    /// `reader`. Returns whether the read violates it.
     fn sees(&mut self, facts: &Facts<'_>, reader: u32, newer: u32, read: Read) -> bool {
         let Read { key, version } = read;
         let writer = facts.versions[newer as usize].transaction;
@@ -91,7 +93,8 @@ impl Visible {
         is_missed
     }
 
-    /// The reader sees whom it reads from; if `later`, only in what it reads later.
+    /// Applies the rule for the transactions that `reader` reads from. With `only_later_reads`, a
+    /// writer is visible only to the reads after the one that observed it.
     fn by_reads(&mut self, facts: &Facts<'_>, reader: u32, later: bool) {
         let reads = facts.reads_of(reader);
         if reads.len() < 2 {
@@ -131,7 +134,7 @@ impl Visible {
         }
     }
 
-    /// The reader sees what its client did before.
+    /// Applies the rule for each reader's session predecessors.
     fn by_sessions(&mut self, facts: &Facts<'_>) {
         let mut newest: FxHashMap<(u32, Key), Recent> = FxHashMap::default();
         for reader in 0..facts.len() as u32 {
@@ -154,7 +157,7 @@ impl Visible {
         }
     }
 
-    /// The reader sees those that ended before it began.
+    /// Applies the rule for the transactions that completed before each reader was invoked.
     fn by_time(&mut self, facts: &Facts<'_>) {
         let times = &facts.times;
         let ended =
@@ -172,7 +175,8 @@ impl Visible {
                 let source = facts.writer(read.version);
                 for &newer in versions[..n_ended].iter().rev() {
                     let writer = facts.versions[newer as usize].transaction;
-                    // Whatever ended before the source began is older than the source anyway.
+                    // A writer that completed before the source was invoked is already ordered
+                    // before it.
                     if source.is_some_and(|source| times.is_before(writer, source)) {
                         break;
                     }
@@ -185,14 +189,15 @@ impl Visible {
         }
     }
 
-    /// The reader sees whatever leads to it by reads and by the order outside.
+    /// Applies the rule for all transitive predecessors through wr, session and real-time edges.
     ///
-    /// Transactions are put into chains in which each sees the one before. For one chain at a time,
-    /// the newest transaction of it that each other one sees is handed on along the edges.
+    /// The transactions are partitioned into chains in which each sees its predecessor. For one
+    /// chain at a time, the newest visible member is propagated along the edges in topological
+    /// order.
     fn by_causes(&mut self, facts: &Facts<'_>, level: Level, steps: &mut u64) -> Option<()> {
         let points = Points::of(facts, Level { isolation: Isolation::ReadCommitted, ..level });
         let graph = points.sight();
-        // A circle of reads breaks a weaker level, whose graph has it, too.
+        // A cycle here also violates read committed, whose own check reports it.
         let Some(order) = graph.order() else { return Some(()) };
         let mut place = vec![0_u32; graph.len()];
         for (number, &point) in (0_u32..).zip(&order) {
@@ -205,10 +210,11 @@ impl Visible {
                 *last = (*last).max(place[reader as usize]);
             }
         }
-        // The chain and the newest member of it that a point sees, counted from 1.
+        // For each vertex, the chain and the newest member of it that the vertex sees, both
+        // 1-based.
         let mut seen = vec![(0_u32, 0_u32); graph.len()];
         for (number, chain) in (1_u32..).zip(chains(facts, level.order)) {
-            // A witness of what is known to be broken is asked for without a limit.
+            // Witness extraction passes an unlimited budget and must not be cancelled.
             if *steps < u64::MAX / 2 && facts.is_stopped() {
                 return None;
             }
@@ -232,7 +238,8 @@ impl Visible {
                     for &read in facts.reads_of(point) {
                         let Some(versions) = written.get(&read.key) else { continue };
                         let n_seen = versions.partition_point(|&(member, _)| member <= newest);
-                        // What its source wrote over is older.
+                        // Only the newest visible version matters, as the chain's earlier ones
+                        // precede it.
                         let newer = versions[..n_seen].last();
                         if let Some(&(_, newer)) = newer {
                             self.sees(facts, point, newer, read);
@@ -260,10 +267,10 @@ impl Visible {
     }
 }
 
-/// All transactions that wrote, in chains in which each sees the one before.
+/// Partitions the committed writers into chains in which each transaction sees its predecessor.
 fn chains(facts: &Facts<'_>, order: Order) -> Vec<Vec<u32>> {
     let mut chains: Vec<Vec<u32>> = Vec::new();
-    // The chain whose last member a transaction is.
+    // Maps the last transaction of each chain to that chain.
     let mut ends_with: FxHashMap<u32, usize> = FxHashMap::default();
     for transaction in 0..facts.len() as u32 {
         if facts.versions_of(transaction).is_empty() && order == Order::Free {

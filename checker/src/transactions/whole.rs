@@ -1,5 +1,5 @@
-//! What must be known of all transactions before they can be judged: what kind of object each key is,
-//! and which elements of lists were undone.
+//! Whole-history passes that run before checking: they validate the data type of each key and
+//! remove aborted elements from the longest lists.
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
@@ -32,9 +32,9 @@ impl Transactions {
         Ok(())
     }
 
-    /// A failed append that somebody saw, and that was gone later, makes two lists differ of which
-    /// neither is wrong without it. So the longest list of such a key is chosen again without what
-    /// was undone.
+    /// Recomputes the longest list of each key with divergent reads, ignoring aborted appends. An
+    /// aborted element that is observed and later disappears makes otherwise compatible lists
+    /// diverge.
     pub(super) fn leave_undone_out(&mut self) {
         if self.others.is_empty() {
             return;
@@ -73,7 +73,7 @@ impl Transactions {
                 }
             }
         }
-        // Every read of these keys is written down again.
+        // Re-encode every read of these keys against the new longest list.
         for place in 0..self.steps.len() {
             let (key, step) = (self.steps[place].key(), self.steps[place].step());
             let Some(kept) = longest.get(&key) else { continue };

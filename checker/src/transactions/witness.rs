@@ -1,4 +1,5 @@
-//! What breaks a level, as few transactions as show it.
+//! Finds a small set of transactions that violates a level, by delta debugging from a set of
+//! suspects.
 
 use rustc_hash::FxHashSet;
 
@@ -14,37 +15,37 @@ use super::ruling::{Breach, Ruling, ruling};
 use super::visible::visible;
 use super::writers::Writers;
 
-/// Edges that are looked at for one smaller set of transactions.
+/// Edge visits allowed for checking one candidate subset.
 const BUDGET: u64 = 1_000_000;
 
-/// How many smaller sets are tried.
+/// Maximum number of subsets to try while shrinking.
 const TRIES_MAX: usize = 2_000;
 
-/// How many transactions all of them may have together, more than a few times the history.
+/// Limit on the total size of all tried subsets, on top of a multiple of the initial size.
 const TRIED_MAX: usize = 1_000_000;
 
-/// Transactions that break a level by themselves.
+/// A set of transactions that violates a level on its own.
 #[derive(Debug, Clone)]
 pub(super) struct Witness {
-    /// Their places in the whole history, in order.
+    /// The sorted indexes of the transactions in the whole history.
     pub(super) places: Vec<u32>,
-    /// They alone, as a history.
+    /// The history restricted to these transactions.
     pub(super) part: Transactions,
-    /// How often the same is wrong elsewhere, as far as it was counted.
+    /// Number of other occurrences of the same anomaly, as far as they were counted.
     pub(super) others: usize,
 }
 
-/// Why the transactions of a witness break the level, by their places in its part.
+/// Why a witness violates the level. Transactions are indexed within its sub-history.
 #[derive(Debug, Clone)]
 pub(super) enum Proof {
     Fault(Fault),
-    /// Each is before the next, and the last is before the first.
+    /// A dependency cycle, as its consecutive edges.
     Circle(Vec<Arrow>),
-    /// All orders were tried.
+    /// The search showed that no order satisfies the level.
     NoOrder,
 }
 
-/// The witness of a level that is broken by this breach; `None` if none was found.
+/// Returns a minimised witness for a violation with the given `cause`, or `None` if none is found.
 pub(super) fn witness(facts: &Facts<'_>, level: Level, breach: &Breach) -> Option<Witness> {
     let (mut places, others) = suspects(facts, level, breach).unwrap_or_default();
     let writers = Writers::of(facts.all);
@@ -63,7 +64,7 @@ pub(super) fn witness(facts: &Facts<'_>, level: Level, breach: &Breach) -> Optio
     places.dedup();
     let found = match tried(&places) {
         Some(found) => found,
-        // Nobody knows which ones are needed, so the search begins with all.
+        // The suspects are not sufficient, so start from the whole history unless cancelled.
         None if facts.is_stopped() => return None,
         None => {
             places = (0..facts.len() as u32).collect();
@@ -74,7 +75,8 @@ pub(super) fn witness(facts: &Facts<'_>, level: Level, breach: &Breach) -> Optio
     Some(Witness { places, part, others })
 }
 
-/// Leaves out halves, then quarters, and at last single ones, as long as the rest breaks the level.
+/// Shrinks `txns` by removing halves, then quarters and finally single transactions, as long as
+/// `try_subset` still finds a violation.
 pub(super) fn smaller<Part>(
     mut places: Vec<u32>,
     mut found: Part,
@@ -108,7 +110,8 @@ pub(super) fn smaller<Part>(
     (places, found)
 }
 
-/// Transactions that certainly hold a witness, and how many more there are.
+/// Returns transactions that should contain a witness, and the number of other occurrences of the
+/// anomaly.
 pub(super) fn suspects(
     facts: &Facts<'_>,
     level: Level,
@@ -133,7 +136,8 @@ pub(super) fn suspects(
             let read = facts.reads_of(missed.reader).iter().filter(|read| read.key == missed.key);
             let sources: Vec<u32> = read.filter_map(|read| facts.writer(read.version)).collect();
             if facts.keys[missed.key.0 as usize].by_reads {
-                // Each writer between the two had read the version before.
+                // The version order is inferred from reads, so every writer between the two is
+                // needed.
                 let place = |writer: &u32| {
                     let version = facts.version_of(*writer, missed.key)?;
                     Some(facts.versions[version as usize].place as usize)
@@ -201,10 +205,10 @@ fn of_fault(facts: &Facts<'_>, fault: Fault) -> Vec<u32> {
     }
 }
 
-/// A reader of a list, another one who saw elements in another order, and who appended them.
+/// Returns `reader`, a transaction that read an incompatible list, and the appenders of both lists.
 fn disagreeing(facts: &Facts<'_>, reader: u32, key: Key) -> Vec<u32> {
     let writers = Writers::of(facts.all);
-    // What was undone may be gone at any time.
+    // Ignore aborted elements, which may disappear at any time.
     let happened = |value: &&Value| {
         let writer = writers.writer(facts.all, key, **value);
         writer.is_none_or(|writer| facts.all.transactions[writer as usize].outcome != Outcome::Fail)
@@ -228,7 +232,7 @@ fn disagreeing(facts: &Facts<'_>, reader: u32, key: Key) -> Vec<u32> {
     vec![reader]
 }
 
-/// Why a witness breaks the level.
+/// Rechecks the sub-history of a witness and returns why it violates `level`.
 pub(super) fn proof(part: &Transactions, level: Level) -> Option<Proof> {
     let facts = Facts::of(part).ok()?;
     let Ruling::Broken(breach) = ruling(&facts, level, &mut BUDGET.clone()) else { return None };
@@ -253,16 +257,16 @@ pub(super) fn proof(part: &Transactions, level: Level) -> Option<Proof> {
 }
 
 impl Facts<'_> {
-    /// Whom these transactions read from.
+    /// Returns the transactions that `txns` read from.
     fn sources_of(&self, places: &[u32]) -> Vec<u32> {
         let reads = places.iter().flat_map(|&place| self.reads_of(place));
         reads.filter_map(|read| self.writer(read.version)).collect()
     }
 
-    /// For each list that several of these transactions appended to, somebody who saw the newest of
-    /// their elements, since that shows their order.
+    /// For each list that several of `txns` appended to, returns the first reader of their newest
+    /// element, whose read establishes their order.
     fn first_to_see(&self, places: &[u32]) -> Vec<u32> {
-        // Versions of an unknown place stand first, so that the last one has a place if any has.
+        // Unordered versions sort first, so the last version of a key has a rank if any has.
         let mut written: Vec<(Key, Option<u32>)> = Vec::new();
         let places: FxHashSet<u32> = places.iter().copied().collect();
         for &place in &places {

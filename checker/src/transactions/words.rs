@@ -1,4 +1,5 @@
-//! A broken level in words.
+//! Turns a witness into a readable violation: its anomaly name, its transactions and the reason for
+//! each dependency.
 
 use super::circle::Arrow;
 use super::data::{Key, Outcome, Packed, Step, Transaction, Transactions, Value};
@@ -12,42 +13,42 @@ use super::witness::{Proof, Witness, proof};
 use crate::seconds::{digits_of, with_digits};
 use crate::sorting::LightSort as _;
 
-/// Parts of a transaction that are shown; the others are counted.
+/// Maximum number of micro-operations shown per transaction; the rest are only counted.
 const PARTS_MAX: usize = 8;
 
-/// Elements of a list that are shown; of a longer one the last.
+/// Maximum length of a list that is shown in full. A longer list shows only its end.
 const ELEMENTS_MAX: usize = 4;
 
-/// Transactions that break a level, and why.
+/// A set of transactions that violates an isolation level, with an explanation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Violation {
-    /// The weakest level that does not allow it.
+    /// The weakest level that the transactions violate.
     pub level: Level,
-    /// What it is called: `lost update`.
+    /// The name of the anomaly, such as `lost update`.
     pub anomaly: &'static str,
-    /// The transactions, in the order in which they began. The first one is T1.
+    /// The transactions in invocation order. The explanation calls the first one T1.
     pub transactions: Vec<Shown>,
-    /// Why no order of them keeps the level, one sentence each.
+    /// Why no order of the transactions satisfies the level, one sentence per entry.
     pub because: Vec<String>,
-    /// Who must be before whom, by places in `transactions`, with the sentence; empty if there is no
-    /// circle to see.
+    /// The edges of the dependency cycle, as two indexes into `transactions` and an explanation.
+    /// Empty if the anomaly is not a cycle.
     pub arrows: Vec<(usize, usize, String)>,
-    /// How often the same is wrong elsewhere in the history.
+    /// Number of other occurrences of the same anomaly in the history.
     pub others: usize,
-    /// The transactions alone as a history in JSON lines, without what others did.
+    /// The transactions as a standalone history in JSON lines, without the effects of others.
     pub history: String,
 }
 
-/// A transaction of a violation.
+/// One transaction of a violation, prepared for display.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Shown {
-    /// Its place among all transactions.
+    /// The index of the transaction in the whole history.
     pub place: u32,
-    /// What it did, shortened: `read x [1 2], append 3 to y`.
+    /// A summary of the micro-operations, such as `read x: [1 2], append 3 to y`.
     pub text: String,
-    /// When and by whom it was asked for, and how it ended.
+    /// The process, times and outcome of the transaction.
     pub transaction: Transaction,
 }
 
@@ -56,7 +57,7 @@ impl Violation {
         let Witness { places, part, others } = witness;
         let facts = Facts::of(part).ok()?;
         let proof = proof(part, level)?;
-        // An element that a list holds twice is shown at both places.
+        // A duplicate element is shown at both of its positions.
         let marked = match &proof {
             Proof::Fault(Fault::Doubled { value, .. }) => Some(value_text(part, *value)),
             _ => None,
@@ -94,7 +95,7 @@ impl Violation {
         Some(Violation { level, anomaly, transactions, because, arrows, others, history })
     }
 
-    /// From the first begin to the last known end, in nanoseconds.
+    /// Returns the time span from the first invocation to the last known completion.
     pub fn span_ns(&self) -> (u64, u64) {
         let begins = self.transactions.iter().map(|shown| shown.transaction.invoked_ns);
         let ends = self.transactions.iter().map(|shown| shown.transaction.returned_ns);
@@ -102,7 +103,7 @@ impl Violation {
         (from_ns, ends.filter(|&end| end != u64::MAX).chain(begins).max().unwrap_or(from_ns))
     }
 
-    /// The transactions as lines of a table, with their times.
+    /// Formats the transactions as table rows, with their processes and times.
     pub fn lines(&self) -> Vec<String> {
         let times: Vec<u64> = self
             .transactions
@@ -128,7 +129,7 @@ impl Violation {
     }
 }
 
-/// A name as it was typed, without the quotes of JSON.
+/// Strips the quotes from a JSON string.
 fn plain(text: &str) -> &str {
     text.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or(text)
 }
@@ -141,7 +142,7 @@ pub(super) fn value_text(all: &Transactions, value: Value) -> String {
     plain(&all.value_text(value)).to_owned()
 }
 
-/// The last elements, and those that are marked.
+/// Formats a list, eliding all but its last elements and the `highlighted` one.
 fn list_text(all: &Transactions, list: &[Value], marked: Option<&str>) -> String {
     let n_last = if list.len() > ELEMENTS_MAX { ELEMENTS_MAX - 1 } else { list.len() };
     let first = list.len() - n_last;
@@ -176,18 +177,19 @@ fn step_text(all: &Transactions, packed: &Packed, marked: Option<&str>) -> Strin
     }
 }
 
-/// What a part of a history is told by: its reasons come from the part, but a person looks for what
-/// stands in the whole.
+/// Formats the explanation of a witness. Dependencies come from the sub-history, but values are
+/// quoted from the full history, so that the user can find them in the file.
 pub(super) struct Told<'t> {
     whole: &'t Transactions,
     places: &'t [u32],
     pub(super) facts: &'t Facts<'t>,
-    /// An element that stands where it should not.
+    /// A duplicate element that must not be elided from lists.
     marked: Option<String>,
 }
 
 impl Told<'_> {
-    /// What a transaction of the whole did to the keys that matter; to all if that is not much.
+    /// Formats the operations of `txn`, an index into the full history, on `keys`. A short
+    /// transaction is shown completely.
     fn transaction(&self, place: u32, keys: &[Key]) -> String {
         let steps = self.whole.steps(place);
         let is_short = steps.len() <= PARTS_MAX / 2;
@@ -208,7 +210,7 @@ impl Told<'_> {
         if parts.is_empty() { "nothing".to_owned() } else { parts.join(", ") }
     }
 
-    /// What a transaction of the part saw in a key when it read this version.
+    /// Formats the value that `reader` got when it read `version` of `key`.
     pub(super) fn seen(&self, reader: u32, Common { key, version }: Common) -> String {
         let part = self.facts.all;
         let wrote = |transaction: u32, value: Value| {
@@ -217,7 +219,7 @@ impl Told<'_> {
                     && matches!(packed.step(), Step::Write(it) | Step::Append(it) if it == value)
             })
         };
-        // The last element that the reader did not append itself tells the version.
+        // The last element that the reader did not append itself identifies the version.
         let is_it = |step: Step| {
             let value = match step {
                 Step::ReadValue(value) => Some(value),
@@ -228,7 +230,7 @@ impl Told<'_> {
             };
             match (self.facts.writer(version), value) {
                 (Some(writer), Some(value)) => wrote(writer, value),
-                // Nobody wrote what was there at first.
+                // No transaction wrote the initial value.
                 (None, Some(value)) => (0..part.len() as u32).all(|other| !wrote(other, value)),
                 (writer, None) => writer.is_none(),
             }
@@ -238,12 +240,12 @@ impl Told<'_> {
         self.read_texts(reader, key).into_iter().nth(found.unwrap_or(0)).unwrap_or_default()
     }
 
-    /// All that a transaction of the part saw in a key.
+    /// Formats the result of each read of `key` by `reader`.
     pub(super) fn read_texts(&self, reader: u32, key: Key) -> Vec<String> {
         let part = self.facts.all;
         let name = part.key_name(key);
-        // Lists of the part lack what others appended. Each has its own in the whole. A register whose
-        // writer is missing in the part has no read there.
+        // Lists in the sub-history lack other transactions' elements, so prefer the full history. A
+        // register read is absent from the sub-history if its writer is.
         let in_part = reads(part, reader, name);
         let in_whole = reads(self.whole, self.places[reader as usize], name);
         let is_list = |(key, _): &(Key, Step)| !self.whole.lists[key.0 as usize].is_empty();
@@ -256,7 +258,8 @@ impl Told<'_> {
         reads.into_iter().map(text).collect()
     }
 
-    /// `T2 read x: [1 3]`: the first read that shows this element, else the first one.
+    /// Describes the first read of `key` that contains `value`, or else the first read, as in
+    /// `T2 read x = [1 3]`.
     pub(super) fn read(&self, reader: u32, key: Key, value: Option<Value>) -> String {
         let part = self.facts.all;
         let has = |(key, step): &(Key, Step)| match (step, value) {
@@ -271,14 +274,14 @@ impl Told<'_> {
     }
 }
 
-/// What a transaction read from a key.
+/// Returns the reads that transaction `txn` made of the key called `name`.
 pub(super) fn reads(all: &Transactions, place: u32, name: &str) -> Vec<(Key, Step)> {
     let steps = all.steps(place).iter().filter(|packed| all.key_name(packed.key()) == name);
     let steps = steps.map(|packed| (packed.key(), packed.step()));
     steps.filter(|(_, step)| !matches!(step, Step::Append(_) | Step::Write(_))).collect()
 }
 
-/// The keys that the proof speaks of.
+/// Returns the keys that `evidence` refers to.
 fn keys_of(facts: &Facts<'_>, proof: &Proof) -> Vec<Key> {
     match proof {
         Proof::Fault(fault) => vec![fault.key()],
@@ -289,9 +292,9 @@ fn keys_of(facts: &Facts<'_>, proof: &Proof) -> Vec<Key> {
     }
 }
 
-/// What a circle is called, with the name that the literature uses. Adya's names cover dependencies
-/// through data only, so a cycle that needs session or real-time order gets Elle's suffix. Histories
-/// have no predicate reads, so every G2 is a G2-item.
+/// Returns the anomaly name of a cycle. Adya's names cover only data dependencies, so a cycle that
+/// needs session or real-time order gets Elle's suffix. Histories have no predicate reads, so every
+/// G2 is a G2-item.
 fn circle_name(circle: &[Arrow]) -> &'static str {
     let whys: Vec<Why> = circle.iter().map(|arrow| arrow.why).collect();
     let n_missed = whys.iter().filter(|why| **why == Why::Missed).count();
@@ -332,15 +335,15 @@ fn circle_name(circle: &[Arrow]) -> &'static str {
     }
 }
 
-/// What two transactions did to one key.
+/// The key and version through which one transaction depends on another.
 #[derive(Clone, Copy)]
 pub(super) struct Common {
     pub(super) key: Key,
-    /// The version that was read.
+    /// The version that was read or, for a ww edge, overwritten.
     pub(super) version: u32,
 }
 
-/// The key that explains an arrow.
+/// Returns the key and version behind a data dependency; `None` for session and real-time edges.
 fn common(facts: &Facts<'_>, Arrow { from, to, why }: Arrow) -> Option<Common> {
     match why {
         Why::Read => {
@@ -417,8 +420,8 @@ impl Told<'_> {
     }
 }
 
-/// What breaks each of these levels, whichever of several starts is right. Each start has violations of
-/// its own, of levels that are weaker or the same.
+/// Returns a violation of each of `levels` that holds for every candidate initial state.
+/// `per_initial_state` has each candidate's violations, of the same or weaker levels.
 pub(super) fn of_levels(starts: &[Vec<Violation>], levels: &[Level]) -> Vec<Violation> {
     let of_level = |&level: &Level| {
         let of_start = |violations: &Vec<Violation>| {

@@ -1,42 +1,43 @@
-//! Who wrote a value.
+//! An index from each key and value to the transactions that wrote it.
 
 use rustc_hash::FxHashMap;
 
 use super::data::{Key, Outcome, Step, Transactions, Value};
 
-/// The write of a value.
+/// Identifies one write: its transaction and its position among that transaction's writes to the
+/// key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Writer {
     pub(super) transaction: u32,
-    /// Twice the number of writes that the transaction made to the key before; one more if none
-    /// follows.
+    /// Twice the number of the transaction's earlier writes to the key, plus one if this is its
+    /// last.
     place: u32,
 }
 
 impl Writer {
-    /// How many writes to the key its transaction made before.
+    /// Returns the number of earlier writes to the key in the same transaction.
     pub(super) fn nth(self) -> u32 {
         self.place >> 1
     }
 
-    /// Whether its transaction writes the key no more.
+    /// Returns whether this is the transaction's last write to the key.
     pub(super) fn is_last(self) -> bool {
         self.place & 1 == 1
     }
 }
 
-/// The answer of [`Writers::find`].
+/// The result of [`WriterIndex::find`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Found {
     Nobody,
     One(Writer),
-    /// Several may have written it, so nobody can tell which one a read saw.
+    /// Several writes may have produced the value, so a read of it is ambiguous.
     Several,
 }
 
-/// Every write, by key and value.
+/// All writes of a history, sorted by key and value.
 pub(super) struct Writers {
-    /// Where the writes of each key begin.
+    /// The offset of each key's first write in `writes`.
     begins: Vec<u32>,
     writes: Vec<(Value, Writer)>,
 }
@@ -59,7 +60,7 @@ impl Writers {
         let nobody = (Value(0), Writer { transaction: 0, place: 0 });
         let mut writes = vec![nobody; begins[all.n_keys()] as usize];
         let mut next = begins.clone();
-        // The place of a transaction's newest write to a key.
+        // For each key, the index in `writes` of the latest write so far.
         let mut newest = vec![u32::MAX; all.n_keys()];
         for transaction in 0..all.len() as u32 {
             for packed in all.steps(transaction) {
@@ -85,17 +86,18 @@ impl Writers {
         Writers { begins, writes }
     }
 
-    /// How many writes there are of all keys.
+    /// Returns the total number of writes.
     pub(super) fn len(&self) -> usize {
         self.writes.len()
     }
 
-    /// Who wrote this value. One that failed counts only if nobody else did.
+    /// Looks up the write of `value` to `key`. An aborted write counts only if there is no other.
     pub(super) fn find(&self, all: &Transactions, key: Key, value: Value) -> Found {
         self.find_at(all, self.places(key, value))
     }
 
-    /// The same for a value whose [places](Writers::places) are known.
+    /// Like [`WriterIndex::find`], for a value whose [range](WriterIndex::range_of) is already
+    /// known.
     pub(super) fn find_at(&self, all: &Transactions, places: std::ops::Range<usize>) -> Found {
         let mut found = Found::Nobody;
         let mut failed = None;
@@ -117,17 +119,17 @@ impl Writers {
         }
     }
 
-    /// The writer at one of the [places](Writers::places).
+    /// Returns the write at an index from [`WriterIndex::range_of`].
     pub(super) fn at(&self, place: usize) -> Writer {
         self.writes[place].1
     }
 
-    /// Where the writes of this value stand among all writes.
+    /// Returns the indexes of all writes of `value` to `key`.
     pub(super) fn places(&self, key: Key, value: Value) -> std::ops::Range<usize> {
         let key = key.0 as usize;
         let first = self.begins[key] as usize;
         let writes = &self.writes[first..self.begins[key + 1] as usize];
-        // Values are usually counted up.
+        // Values are usually consecutive integers, so try direct indexing before a binary search.
         let guess = writes.first().and_then(|first| value.0.checked_sub(first.0.0));
         let guessed = guess
             .map(|place| place as usize)
@@ -140,7 +142,7 @@ impl Writers {
         first + begin..first + begin + n_same
     }
 
-    /// Who else wrote what these transactions wrote.
+    /// Returns all transactions that wrote a value that one of `txns` wrote to the same key.
     pub(super) fn of_same_values(&self, all: &Transactions, places: &[u32]) -> Vec<u32> {
         let steps = places.iter().flat_map(|&place| all.steps(place));
         let written = steps.filter_map(|packed| match packed.step() {
@@ -151,8 +153,8 @@ impl Writers {
         same.map(|place| self.at(place).transaction).collect()
     }
 
-    /// The first element that a list holds more often than anybody appended it. What nobody
-    /// appended may have been there before, and as often as it likes.
+    /// Returns the first element that `list` contains more often than it was appended. An element
+    /// that was never appended may be initial, and may occur any number of times.
     pub(super) fn doubled(&self, key: Key, list: &[Value]) -> Option<Value> {
         let mut counts: FxHashMap<Value, usize> = FxHashMap::default();
         list.iter().copied().find(|&value| {
@@ -162,7 +164,7 @@ impl Writers {
         })
     }
 
-    /// The transaction that wrote this value, if it was one.
+    /// Returns the transaction that wrote `value` to `key`, if it is unique.
     pub(super) fn writer(&self, all: &Transactions, key: Key, value: Value) -> Option<u32> {
         match self.find(all, key, value) {
             Found::One(writer) => Some(writer.transaction),

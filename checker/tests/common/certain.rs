@@ -1,17 +1,18 @@
-//! Which reads of a simulated history are certainly wrong: every possible writer of their value was
-//! overwritten before they began.
+//! Finds and injects definitely stale reads in a simulated history: reads whose every possible
+//! writer was overwritten before the read was invoked.
 
 use std::collections::HashMap;
 
 use super::simulate::{Does, Flags, NEVER, NULL, Operation};
 
-/// Earlier operations that are looked at for a value that was overwritten.
+/// Maximum number of earlier operations searched for an overwritten value.
 const LOOKED_BACK_MAX: usize = 200_000;
 
-/// A return, and of all writes of a key up to it the two newest invocations with different values.
+/// A completion time, and the two latest (invocation time, value) pairs with distinct values among
+/// a key's writes completed by then.
 type Newest = (u64, [(u64, i64); 2]);
 
-/// The writes of each key that certainly happened, by their returns.
+/// Index of each key's acknowledged writes, sorted by completion time.
 pub(crate) struct Overwritten {
     by_return: Vec<Vec<Newest>>,
 }
@@ -31,8 +32,8 @@ impl Overwritten {
         Overwritten { by_return: writes.into_iter().map(newest_two).collect() }
     }
 
-    /// The latest invocation of a write of another value that returned before this time; 0 if there
-    /// is none. Whatever wrote `value` and returned before it was overwritten for certain.
+    /// Returns the latest invocation time of a write of another value that completed before
+    /// `before_ns`, or 0. A write of `value` that completed before the result was overwritten.
     pub(crate) fn newest_other_ns(&self, key: u32, before_ns: u64, value: i64) -> u64 {
         let writes = &self.by_return[key as usize];
         let count = writes.partition_point(|&(returned_ns, _)| returned_ns < before_ns);
@@ -59,7 +60,7 @@ fn newest_two(mut writes: Vec<(u64, u64, i64)>) -> Vec<Newest> {
     with_newest.collect()
 }
 
-/// Whether some read is certainly wrong.
+/// Returns whether some read returned a value that no write can explain.
 pub(crate) fn has_impossible_read(operations: &[Operation], keys: usize) -> bool {
     let overwritten = Overwritten::of(operations, keys);
     let mut writers: HashMap<(u32, i64), Vec<(u64, u64)>> = HashMap::new();
@@ -84,8 +85,8 @@ pub(crate) fn has_impossible_read(operations: &[Operation], keys: usize) -> bool
     })
 }
 
-/// Lets the first read of the second half for which that is certainly wrong see the newest value
-/// that was overwritten before it began.
+/// Changes the first suitable read in the second half of the history to return the latest value
+/// that was definitely overwritten. Returns `false` if there is no such read.
 pub(crate) fn plant_stale_read(operations: &mut [Operation], flags: &Flags) -> bool {
     let overwritten = Overwritten::of(operations, flags.keys);
     for place in operations.len() / 2..operations.len() {
@@ -111,8 +112,8 @@ pub(crate) fn plant_stale_read(operations: &mut [Operation], flags: &Flags) -> b
     false
 }
 
-/// Whether some write could have left `value` for the read, though other values were there for
-/// certain at `overwritten_ns`.
+/// Returns whether some write of `value` can explain `read`, given an overwrite invoked at
+/// `overwritten_ns`.
 fn is_possible(
     operations: &[Operation],
     read: &Operation,

@@ -1,10 +1,10 @@
-//! A simulated store and its clients: large histories of registers, linearizable by construction or
-//! with one fault that is certain.
+//! Simulates a store and its clients to generate large register histories, either linearizable by
+//! construction or with one definite violation.
 //!
-//! It is `histgen`, the generator that our figures and our peers' are measured with, draw for draw:
-//! the same flags and seed give the same file. Each operation takes effect at one moment within its
-//! interval; one of unknown outcome with probability one half, mostly soon and sometimes about a
-//! thousand latencies later.
+//! It reproduces `histgen`, the generator used to benchmark Squall and other checkers: the same
+//! options and seed give the same file. Each operation takes effect at one point within its
+//! interval. An indeterminate operation takes effect with probability one half, usually soon and
+//! sometimes about a thousand latencies later.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -12,27 +12,27 @@ use std::io::{self, Write};
 
 use super::certain;
 
-/// What the clients do, and what goes wrong.
+/// Workload and fault parameters of a simulated history.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Flags {
     pub(crate) operations: usize,
     pub(crate) clients: usize,
     pub(crate) keys: usize,
-    /// Shares of all operations; the rest are writes.
+    /// Fraction of reads. Operations that are neither reads nor compare-and-sets are writes.
     pub(crate) read: f64,
     pub(crate) cas: f64,
-    /// Values are 0 up to this, exclusive; 0 makes every value unique.
+    /// Exclusive upper bound of the values, or 0 to make every value unique.
     pub(crate) domain: u64,
-    /// The share of operations that never return.
+    /// Fraction of operations that never complete.
     pub(crate) unknown: f64,
     pub(crate) fault: Fault,
     pub(crate) seed: u64,
-    /// How many seeds are tried until the fault is certain; at least one.
+    /// Maximum number of seeds to try for a definite violation. Must be at least 1.
     pub(crate) seeds: u64,
 }
 
 impl Default for Flags {
-    /// `histgen`'s defaults.
+    /// Returns the defaults of `histgen`.
     fn default() -> Flags {
         Flags {
             operations: 1_000,
@@ -49,7 +49,7 @@ impl Default for Flags {
     }
 }
 
-/// What goes wrong once, in the second half of the history.
+/// An anomaly injected once, in the second half of the history.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Fault {
     None,
@@ -57,34 +57,34 @@ pub(crate) enum Fault {
     Stale,
     /// An acknowledged write never takes effect.
     Lost,
-    /// A write takes effect a second time, after its reply.
+    /// A write takes effect a second time, after its completion.
     Double,
 }
 
-/// No value.
+/// Sentinel for an empty register.
 pub(crate) const NULL: i64 = i64::MIN;
 
-/// The return of an operation that never returned.
+/// Completion time of an operation that never completed.
 pub(crate) const NEVER: u64 = u64::MAX;
 
-/// What an operation does.
+/// Function and arguments of a simulated operation.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Does {
     Read,
     Write(i64),
-    /// Expected, new.
+    /// Compare-and-set with the expected and the new value.
     Cas(i64, i64),
 }
 
-/// One operation of one client.
+/// A simulated register operation and its result.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Operation {
     pub(crate) process: u32,
     pub(crate) key: u32,
     pub(crate) does: Does,
-    /// What a read saw.
+    /// Value returned by a read.
     pub(crate) saw: i64,
-    /// Whether a compare-and-set found what it expected.
+    /// Whether a compare-and-set found the expected value.
     pub(crate) found: bool,
     pub(crate) invoked_ns: u64,
     pub(crate) returned_ns: u64,
@@ -95,7 +95,7 @@ impl Operation {
         self.returned_ns == NEVER
     }
 
-    /// The value it leaves, if it certainly changed the register.
+    /// Returns the written value if the operation definitely changed the register.
     pub(crate) fn wrote(&self) -> Option<i64> {
         match self.does {
             _ if self.is_unknown() => None,
@@ -105,7 +105,7 @@ impl Operation {
         }
     }
 
-    /// The value it leaves, if it may have changed the register.
+    /// Returns the written value if the operation may have changed the register.
     pub(crate) fn may_have_written(&self) -> Option<i64> {
         match self.does {
             Does::Write(value) => Some(value),
@@ -115,25 +115,25 @@ impl Operation {
     }
 }
 
-/// The mean latency, in nanoseconds: a tenth of it fixed, the rest exponential; one operation in a
-/// hundred takes twenty times as long.
+/// Base mean latency: a tenth is fixed and the rest is exponentially distributed. One operation in
+/// a hundred takes twenty times as long.
 const LATENCY_NS: f64 = 1e6;
 const SLOW_SHARE: f64 = 0.01;
 const SLOW_FACTOR: f64 = 20.0;
 
-/// The step between two seeds that are tried.
+/// Increment between successive seeds.
 const SEED_STEP: u64 = 1_000_003;
 
-/// A simulated history.
+/// A simulated register history.
 pub(crate) struct Simulated {
-    /// In the order of their invocations.
+    /// Operations in invocation order.
     pub(crate) operations: Vec<Operation>,
-    /// Whether its fault, if it was to have one, certainly shows. Otherwise the history may be
-    /// linearizable all the same.
+    /// Whether the verdict is known by construction. If not, the injected anomaly may have left the
+    /// history linearizable.
     pub(crate) is_certain: bool,
 }
 
-/// A history of the first seed that makes the fault certain, or of the last one tried.
+/// Returns the history of the first seed that gives a known verdict, or of the last seed tried.
 pub(crate) fn simulate(flags: &Flags) -> Simulated {
     let mut seed = flags.seed;
     loop {
@@ -150,7 +150,7 @@ pub(crate) fn simulate(flags: &Flags) -> Simulated {
     }
 }
 
-/// splitmix64, as `histgen` draws.
+/// The SplitMix64 generator, as used by `histgen`.
 struct Chance(u64);
 
 impl Chance {
@@ -162,7 +162,7 @@ impl Chance {
         bits ^ (bits >> 31)
     }
 
-    /// Within 0 and 1.
+    /// Returns a uniform sample from `0.0..1.0`.
     fn share(&mut self) -> f64 {
         (self.draw() >> 11) as f64 / (1_u64 << 53) as f64
     }
@@ -178,9 +178,9 @@ impl Chance {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Event {
-    /// A client begins its next operation.
+    /// The client with this index invokes its next operation.
     Invoke(usize),
-    /// An operation takes effect.
+    /// The operation with this index takes effect.
     Effect(usize),
 }
 
@@ -189,7 +189,7 @@ struct Simulation<'a> {
     chance: Chance,
     operations: Vec<Operation>,
     held: Vec<i64>,
-    /// By time, then by the order in which they were planned.
+    /// Event queue, ordered by time and then by scheduling order.
     events: BinaryHeap<Reverse<(u64, u64, Event)>>,
     planned: u64,
     process_of: Vec<u32>,
@@ -339,10 +339,10 @@ impl<'a> Simulation<'a> {
     }
 }
 
-/// Writes the operations, one per line, as `histgen` does.
+/// Writes the operations in the format of `histgen`, one per line.
 ///
 /// # Errors
-/// If `out` does.
+/// Fails if writing to `out` fails.
 pub(crate) fn write(operations: &[Operation], out: &mut impl Write) -> io::Result<()> {
     for operation in operations {
         let Operation { process, key, invoked_ns, .. } = operation;

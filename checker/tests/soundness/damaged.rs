@@ -1,6 +1,6 @@
-//! Small files of objects that work, damaged as stores and recorders damage them: answers are
-//! doubled, lost, swapped and invented, operations too, and the file may end anywhere. What the
-//! judge says of each is compared with all orders. `SQUALL_LONG=1` tries 5,000 files of each kind.
+//! Compares the checker with brute force on small histories of correct objects that are then
+//! damaged: responses and operations are duplicated, lost, swapped or invented, and files are
+//! truncated. `SQUALL_LONG=1` tries 5,000 files of each kind.
 
 use std::env;
 
@@ -14,16 +14,16 @@ use squall_checker::linearizability::Options;
 use squall_checker::linearizability::general::ModelChoice;
 use squall_checker::verdict::Verdict;
 
-/// What the operations act on.
+/// Type of object that a generated history operates on.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Kind {
-    /// Text that is written and appended to.
+    /// A string that is written and appended to.
     Text,
-    /// Transactions on two registers, whose few values return.
+    /// Transactions on two registers with repeated values.
     Registers,
     /// Transactions on two lists.
     Lists,
-    /// A queue without an order.
+    /// An unordered queue.
     Queue,
     Ids,
 }
@@ -45,8 +45,8 @@ struct Op {
     how: End,
 }
 
-/// What the object holds after an operation; `None` if it cannot have answered so. Only those that
-/// ended have an answer.
+/// Returns the state after `op`, or `None` if its result is impossible. Only the results of
+/// successful operations are checked.
 fn after(kind: Kind, held: &Value, op: &Op) -> Option<Value> {
     let has_seen = op.how == End::Ok;
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -110,7 +110,8 @@ fn at_first(kind: Kind) -> Value {
     }
 }
 
-/// Whether some order of all that happened, and of some that may have, explains every answer.
+/// Returns whether some real-time order of the successful operations, plus any indeterminate ones,
+/// explains every result.
 fn has_order(kind: Kind, held: &Value, left: &[&Op]) -> bool {
     let ends = left.iter().filter(|op| op.how == End::Ok).map(|op| op.ended);
     let Some(first_end) = ends.min() else { return true };
@@ -120,7 +121,7 @@ fn has_order(kind: Kind, held: &Value, left: &[&Op]) -> bool {
     })
 }
 
-/// An operation that the object could answer now.
+/// Returns the function, argument and result of a random operation that is legal in `state`.
 fn drawn(
     kind: Kind,
     held: &Value,
@@ -169,7 +170,7 @@ fn nothing() -> Op {
     Op { f: "read", asked, seen, began: 0, ended: 0, how: End::Unknown }
 }
 
-/// Operations of an object that works.
+/// Generates a history that is linearizable by construction.
 fn healthy(kind: Kind, chance: &mut ChaCha8Rng) -> Vec<Op> {
     let mut held = at_first(kind);
     let mut ops: Vec<Op> = Vec::new();
@@ -178,7 +179,7 @@ fn healthy(kind: Kind, chance: &mut ChaCha8Rng) -> Vec<Op> {
         let how = *[End::Ok, End::Ok, End::Ok, End::Ok, End::Fail, End::Unknown]
             .choose(chance)
             .expect("an end");
-        // It takes effect at its number, which lies between the two times.
+        // The operation takes effect at `moment`, between its invocation and its completion.
         let moment = u64::from(next) * 100;
         let began = moment - chance.random_range(1..190).min(moment - 1);
         let op = Op { f, asked, seen, began, ended: moment + chance.random_range(1..190), how };
@@ -190,7 +191,7 @@ fn healthy(kind: Kind, chance: &mut ChaCha8Rng) -> Vec<Op> {
     ops
 }
 
-/// Changes one value, somewhere inside.
+/// Mutates a list in place, or replaces any other value with one of `others`.
 fn damage_value(value: &mut Value, others: &[Value], chance: &mut ChaCha8Rng) {
     match value {
         Value::Array(list) if !list.is_empty() => {
@@ -224,7 +225,7 @@ fn damage(kind: Kind, ops: &mut Vec<Op>, chance: &mut ChaCha8Rng) {
                     let mut reads: Vec<&mut Value> =
                         steps.iter_mut().filter(|step| step[0] == "r").collect();
                     if let Some(place) = (0..reads.len()).collect::<Vec<_>>().choose(chance) {
-                        // A list that shows a number is refused.
+                        // The checker rejects a history in which a list read returns a number.
                         let fits = |value: &&Value| kind != Kind::Lists || !value.is_number();
                         let others: Vec<Value> = seen.iter().filter(fits).cloned().collect();
                         damage_value(&mut reads[*place][2], &others, chance);
@@ -244,7 +245,7 @@ fn damage(kind: Kind, ops: &mut Vec<Op>, chance: &mut ChaCha8Rng) {
     }
 }
 
-/// The file of the operations, each of a process of its own.
+/// Formats the operations as JSON lines, with a separate process for each.
 fn file(ops: &[Op]) -> String {
     let mut lines: Vec<(u64, String)> = Vec::new();
     for (process, op) in ops.iter().enumerate() {
@@ -279,7 +280,7 @@ fn compare(kind: Kind, model: ModelChoice) {
         let history =
             History::read(text.as_bytes()).unwrap_or_else(|error| panic!("{error}\n{text}"));
         let judged = judge_with(&history, Traces::Missing, &judging);
-        // Times are compared as they stand in the file.
+        // Give the oracle the same scaled times as the file.
         let at = |time: u64, process: usize| time * 16 + process as u64;
         let told: Vec<Op> = ops
             .iter()
@@ -304,7 +305,7 @@ fn compare(kind: Kind, model: ModelChoice) {
             }
             _ => n_unknown += 1,
         }
-        // A file that is cut is refused, or judged as far as it goes.
+        // A truncated file must be either rejected or checked without a panic.
         let end = chance.random_range(0..text.len());
         if let Ok(history) = History::read(&text.as_bytes()[..end]) {
             judge_with(&history, Traces::Missing, &judging);

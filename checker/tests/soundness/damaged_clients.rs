@@ -1,5 +1,5 @@
-//! As [`damaged`](super::damaged), for objects that know their clients or show more than one value:
-//! locks, accounts and logs. `SQUALL_LONG=1` tries 5,000 files of each kind.
+//! Like [`damaged`](super::damaged), but for objects that track their clients or return several
+//! values: locks, accounts and logs. `SQUALL_LONG=1` tries 5,000 files of each kind.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::env;
@@ -16,17 +16,17 @@ use squall_checker::verdict::Verdict;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Kind {
-    /// Anybody may release it.
+    /// A lock that any client may release.
     Mutex,
     Owner,
     Reentrant,
-    /// Each owner gets a larger number.
+    /// A lock that gives each new owner a larger fencing token.
     Fenced,
-    /// Balances that are read.
+    /// Accounts with transfers between them and reads of all balances.
     Bank,
-    /// Amounts that go in and out.
+    /// Accounts with deposits and withdrawals.
     Ledger,
-    /// Messages with offsets.
+    /// A Kafka-style log of messages with offsets.
     Log,
 }
 
@@ -40,7 +40,7 @@ enum End {
 #[derive(Debug, Clone)]
 struct Op {
     client: usize,
-    /// What the file calls the client.
+    /// The client's process id in the history file, as JSON.
     name: String,
     f: &'static str,
     asked: Value,
@@ -59,10 +59,10 @@ fn at_first(kind: Kind) -> Value {
     }
 }
 
-/// The names that clients left behind, with the time since which they may have another one.
+/// Process ids abandoned after an indeterminate operation, with that operation's invocation time.
 type Gone = BTreeMap<String, u64>;
 
-/// What the object holds after an operation; `None` if it cannot have answered so.
+/// Returns the state after `op`, or `None` if its result is impossible.
 fn after(kind: Kind, held: &Value, op: &Op, gone: &Gone) -> Option<Value> {
     let mut now = held.clone();
     match op.f {
@@ -72,7 +72,8 @@ fn after(kind: Kind, held: &Value, op: &Op, gone: &Gone) -> Option<Value> {
                 owner == op.name || gone.get(owner).is_some_and(|since| *since < op.began)
             });
             if kind != Kind::Mutex && op.how == End::Unknown && depth > 0 && is_owner {
-                // Its client may have left, and the lock with it, unless it came back since.
+                // The client may have disconnected and lost the lock, unless it has reacquired it
+                // since.
                 if held["since"].as_u64() > Some(op.began) {
                     return None;
                 }
@@ -125,7 +126,8 @@ fn after(kind: Kind, held: &Value, op: &Op, gone: &Gone) -> Option<Value> {
     Some(now)
 }
 
-/// Whether some order of all that happened, and of some that may have, explains every answer.
+/// Returns whether some real-time order of the successful operations, plus any indeterminate ones,
+/// explains every result.
 fn has_order(kind: Kind, held: &Value, left: &[&Op], gone: &Gone) -> bool {
     let ends = left.iter().filter(|op| op.how == End::Ok).map(|op| op.ended);
     let Some(first_end) = ends.min() else { return true };
@@ -136,7 +138,7 @@ fn has_order(kind: Kind, held: &Value, left: &[&Op], gone: &Gone) -> bool {
     })
 }
 
-/// Whether all reads add up to the same, with a balance of at least 0 for each account.
+/// Returns whether all reads have the same total and no negative balance.
 fn keeps_its_total(ops: &[Op]) -> bool {
     let reads = ops.iter().filter(|op| op.f == "read" && op.how == End::Ok);
     let total = |op: &Op| {
@@ -147,8 +149,8 @@ fn keeps_its_total(ops: &[Op]) -> bool {
     totals.len() <= 1 && !totals.contains(&None)
 }
 
-/// Whether one log explains every answer: each message has one offset, clients pass over none, and
-/// none between others is never read.
+/// Returns whether a single log explains every result: each message has one offset, no consumer
+/// skips a message, and no message between polled ones is lost.
 fn has_log(ops: &[Op]) -> bool {
     let sent = |value: &Value, until: u64| {
         ops.iter().any(|op| {
@@ -173,7 +175,7 @@ fn has_log(ops: &[Op]) -> bool {
     }
     let values: BTreeSet<String> = log.values().map(Value::to_string).collect();
     let (first, last) = (polled.first().copied(), polled.last().copied());
-    // A poll of unknown outcome may have consumed it before anybody read past it.
+    // An indeterminate poll may have consumed the message before any client read past it.
     let may_be_consumed = |offset: u64| {
         let next = polled.range(offset..).next();
         let shows_next = |op: &&Op| {
@@ -190,7 +192,7 @@ fn has_log(ops: &[Op]) -> bool {
     if values.len() < log.len() || log.keys().any(is_lost) {
         return false;
     }
-    // Where each client stands that has assigned its keys.
+    // Last polled offset of each consumer that has assigned its keys.
     let mut stands: BTreeMap<&str, Option<u64>> = BTreeMap::new();
     let mut in_order: Vec<&Op> = ops.iter().collect();
     in_order.sort_by_key(|op| op.began);
@@ -203,7 +205,7 @@ fn has_log(ops: &[Op]) -> bool {
     }
     for op in in_order.into_iter().filter(|op| op.f != "send" && op.how != End::Fail) {
         if op.how == End::Unknown {
-            // Who goes on after a timeout may begin anew.
+            // After a timeout, a consumer may resume from any position.
             stands.remove(op.name.as_str());
             continue;
         }
@@ -228,7 +230,7 @@ fn has_log(ops: &[Op]) -> bool {
     true
 }
 
-/// An operation that the object could answer now, and what the object holds then.
+/// Returns the function, argument and result of a random operation that is legal in `state`.
 fn drawn(
     kind: Kind,
     held: &Value,
@@ -280,7 +282,7 @@ fn drawn(
     }
 }
 
-/// What a log and its readers are after an operation that happened.
+/// Returns the log and its consumers' positions after `op` takes effect.
 fn after_log(held: &Value, op: &Op) -> Value {
     let mut now = held.clone();
     let client = op.client.to_string();
@@ -295,12 +297,12 @@ fn after_log(held: &Value, op: &Op) -> Value {
     now
 }
 
-/// Operations of an object that works, by clients which do one thing at a time.
+/// Generates a history of a correct object with three sequential clients.
 fn healthy(kind: Kind, chance: &mut ChaCha8Rng) -> Vec<Op> {
     let mut held = at_first(kind);
     let mut ops: Vec<Op> = Vec::new();
     let mut free_at = [0; 3];
-    // All orders of a long one would take too long.
+    // Keep the history short where the oracle tries all orders.
     let most = if kind == Kind::Log { 20 } else { 10 };
     for next in 1..chance.random_range(5..most) {
         let moment = next * 100;
@@ -381,7 +383,7 @@ fn damage(ops: &mut Vec<Op>, chance: &mut ChaCha8Rng) {
         },
         3 => drop(ops.remove(place)),
         4 => ops[place].how = [End::Ok, End::Fail, End::Unknown][chance.random_range(0..3)],
-        // A message is sent once.
+        // Never duplicate a send, because messages must be unique.
         _ if ops[place].f != "send" => {
             let mut again = ops[place].clone();
             (again.began, again.ended) = (again.began + 3, again.ended + 3);
@@ -392,8 +394,8 @@ fn damage(ops: &mut Vec<Op>, chance: &mut ChaCha8Rng) {
     }
 }
 
-/// Names the clients: those with a number go on under another one after an unknown outcome. Returns
-/// the names which were left behind.
+/// Assigns process ids and returns the retired ones. Numbered clients get a new id after an
+/// indeterminate outcome; named clients keep theirs.
 fn name(ops: &mut [Op], have_names: bool) -> Gone {
     let mut gone = Gone::new();
     let mut numbers: BTreeMap<usize, usize> = BTreeMap::new();
@@ -439,7 +441,7 @@ fn compare(kind: Kind, model: ModelChoice) {
     for seed in 0..n_files {
         let mut chance = ChaCha8Rng::seed_from_u64(seed);
         let mut ops = healthy(kind, &mut chance);
-        // Most operations of a bank show nothing.
+        // Damage a bank more often, because most of its operations reveal nothing.
         for _ in 0..chance.random_range(0..if kind == Kind::Bank { 8 } else { 3 }) {
             if !ops.is_empty() {
                 damage(&mut ops, &mut chance);
@@ -457,7 +459,7 @@ fn compare(kind: Kind, model: ModelChoice) {
         let has_order = || has_order(kind, &at_first(kind), &told, &gone);
         let holds = match kind {
             Kind::Log => has_log(&ops),
-            // The rule asks for less than an order.
+            // The bank invariant is weaker than linearizability.
             Kind::Bank => keeps_its_total(&ops),
             _ => has_order(),
         };
@@ -472,7 +474,7 @@ fn compare(kind: Kind, model: ModelChoice) {
             _ => n_unknown += 1,
         }
     }
-    // A client without a name may go on under another number.
+    // Allow many unknown verdicts, because a numbered client may continue under another id.
     assert!(n_unknown <= n_files / 4, "{n_unknown} of {n_files} files are undecided");
     assert!(count.iter().all(|&count| count > n_files / 20), "{count:?}");
 }

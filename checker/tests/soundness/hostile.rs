@@ -1,5 +1,5 @@
-//! Fuzz targets as plain functions: whatever the bytes, every reader and every checker ends, within
-//! bounds that are counted and not timed.
+//! Fuzz tests: every parser and checker must terminate on arbitrary bytes. The bounds count work
+//! instead of time.
 
 use std::io::{self, BufRead, Read};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,17 +22,15 @@ use super::lines::file;
 use super::random::{Object, history};
 use super::simulate::{Flags, simulate, write};
 
-/// What one key of a hostile file may cost.
+/// Search budget for one key of a fuzzed file.
 const CONFIGURATIONS_MAX: u64 = 20_000;
 const BYTES_MAX: u64 = 16 << 20;
 
-/// Questions of whether to stop, over all keys and models of one file, that a checker may ask
-/// before it is told yes. One comes with about a thousand units of work, so a search that loses
-/// count of its budget ends here, and fails.
+/// Maximum polls of the stop callback over all keys and models of one file. A poll occurs about
+/// every thousand units of work, so a search that ignores its budget fails here.
 const QUESTIONS_MAX: u64 = 10_000;
 
-/// Bytes that come in small pieces. A reader that asks again and again without taking anything does
-/// not end; here it fails.
+/// A reader that yields small chunks, and panics if a parser keeps polling without consuming.
 struct Pieces<'a> {
     bytes: &'a [u8],
     asked: usize,
@@ -67,8 +65,8 @@ impl BufRead for Pieces<'_> {
     }
 }
 
-/// Reads `bytes` as what they look like and as every format, as a node's trace and as a history to
-/// judge. Returns the largest number of events that any reading found.
+/// Parses `bytes` with format detection, in every explicit format and as a node trace, and checks
+/// whatever parses. Returns the largest number of history events parsed.
 fn whatever_the_bytes(bytes: &[u8]) -> usize {
     let mut most_events = 0;
     let lines = bytes.iter().filter(|&&byte| byte == b'\n').count() as u64 + 1;
@@ -102,7 +100,7 @@ fn whatever_the_bytes(bytes: &[u8]) -> usize {
     most_events
 }
 
-/// Judges a history in every way, with small budgets; what is decided is proved.
+/// Runs every checker on `history` with small budgets, and verifies the register proofs.
 fn whatever_the_history(history: &History) {
     let questions = AtomicU64::new(0);
     let stop = || {
@@ -160,7 +158,7 @@ fn whatever_the_history(history: &History) {
         .expect("a sink takes everything");
 }
 
-/// Whole files of every format that hold something to judge.
+/// Generates a well-formed, non-empty history file in a random format.
 fn good_file(chance: &mut ChaCha8Rng) -> Vec<u8> {
     const OBJECTS: [Object; 8] = [
         Object::Register,
@@ -210,7 +208,7 @@ const KEY_VALUES: &str = "{:process 9, :type :invoke, :f :put, :key \"3\", :valu
     {:process 8, :type :ok, :f :append, :key \"3\", :value \"x 8 0 y\"}\n{:process 7, :type :invoke, :f :get, :key \"3\", :value nil}\n\
     {:process 7, :type :ok, :f :get, :key \"3\", :value \"x 9 0 yx 8 0 y\"}\n";
 
-/// What breaks readers: ends of ranges, ends of texts, openers without an end.
+/// Tokens that tend to break parsers: boundary numbers, unexpected types and invalid text.
 const HOSTILE: [&str; 24] = [
     "18446744073709551616",
     "9223372036854775807",
@@ -263,7 +261,7 @@ fn spoil(chance: &mut ChaCha8Rng, bytes: &mut Vec<u8>) {
         }
         7 => swap_lines(chance, bytes),
         _ => {
-            // A piece comes twice: processes that begin again, values written again.
+            // Duplicate a span, which repeats invocations and written values.
             let until = (place + chance.random_range(1..200)).min(bytes.len());
             let piece = bytes[place..until].to_vec();
             bytes.splice(until..until, piece);
@@ -271,7 +269,7 @@ fn spoil(chance: &mut ChaCha8Rng, bytes: &mut Vec<u8>) {
     }
 }
 
-/// A number of the file becomes a hostile one, so that the file stays well formed more often.
+/// Replaces a random number with an edge-case value, which often keeps the file well formed.
 fn replace_number(chance: &mut ChaCha8Rng, bytes: &mut Vec<u8>) {
     let begins: Vec<usize> = (0..bytes.len())
         .filter(|&place| {
@@ -319,7 +317,7 @@ fn noise_is_refused_or_empty() {
         let mut bytes = vec![0; length];
         chance.fill_bytes(&mut bytes);
         assert_eq!(whatever_the_bytes(&bytes), 0, "{:?}", String::from_utf8_lossy(&bytes));
-        // Noise of the characters that formats are made of comes further.
+        // Noise made of syntax characters gets further into the parsers.
         bytes
             .iter_mut()
             .for_each(|byte| *byte = b"{}[]()\"\\#:;,\n\t -09eN./"[usize::from(*byte) % 22]);
@@ -341,8 +339,7 @@ fn a_file_cut_anywhere_is_read_judged_or_refused() {
 
 #[test]
 fn many_operations_under_way_at_once_end_within_their_budget() {
-    // A thousand writes of few values and reads of them, none of which is over before the last
-    // begins.
+    // A thousand mutually concurrent reads and writes of a few distinct values.
     let mut lines = String::new();
     for process in 0..1_000 {
         let (f, asked) = if process % 3 == 0 {

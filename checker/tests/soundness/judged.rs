@@ -1,5 +1,4 @@
-//! The one way in which these tests ask for a verdict: bytes are read, the answer's proof is
-//! verified, and only then does a test see it.
+//! Checker entry points for these tests that verify each proof before they return the verdict.
 
 use squall_checker::history::History;
 use squall_checker::linearizability::general::verify as general_verify;
@@ -10,14 +9,14 @@ use squall_checker::linearizability::{KeyResult, Witness, check, linearization, 
 use squall_checker::model::{CasRegister, Counter, Kv, Model, Mutex, Queue, Register, Set};
 use squall_checker::verdict::Verdict;
 
-/// A verdict and how each object was decided.
+/// The overall verdict, and the algorithm and verdict for each object.
 #[derive(Debug)]
 pub(crate) struct Judged {
     pub(crate) verdict: Verdict,
     pub(crate) algorithms: Vec<(&'static str, Verdict)>,
 }
 
-/// What is wrong with an answer whose proof does not hold.
+/// Reason why a proof failed verification.
 type Unproved = String;
 
 impl Judged {
@@ -29,7 +28,7 @@ impl Judged {
     }
 }
 
-/// The verdict on registers by the algorithms made for them, with every proof verified.
+/// Checks `history` with the specialised register algorithms and verifies every proof.
 pub(crate) fn as_registers(history: &History) -> Result<Judged, Unproved> {
     let results = check(history);
     for result in &results {
@@ -53,7 +52,7 @@ fn prove_register(history: &History, result: &KeyResult) -> Result<(), Unproved>
     }
 }
 
-/// The witness is a history that is invalid by itself.
+/// Checks that the witness is an invalid history on its own.
 fn reproduces(witness: &Witness) -> Result<(), Unproved> {
     let lines = witness.history_lines();
     let alone = History::read(lines.as_slice()).map_err(|error| error.to_string())?;
@@ -61,14 +60,14 @@ fn reproduces(witness: &Witness) -> Result<(), Unproved> {
     invalid.then_some(()).ok_or("the witness alone is no violation".to_owned())
 }
 
-/// Largest window of a refusal that must be confirmed by trying all its orders. Counters cannot
-/// leave additions out, so theirs may be larger.
+/// Largest refutation window that brute force must confirm. Counter windows may be larger, because
+/// additions cannot be omitted.
 const WINDOW_TRIED_MAX: usize = 20;
 
-/// Configurations that trying all orders of a window may take.
+/// Maximum number of configurations for the brute-force search of a window.
 const CONFIGURATIONS_MAX: usize = 1_000_000;
 
-/// The verdict by a model, with every proof verified.
+/// Checks `history` against a sequential model and verifies every proof.
 pub(crate) fn by_model(history: &History, choice: ModelChoice) -> Result<Judged, Unproved> {
     let results = check_model(history, choice, &Options::default());
     for result in &results {

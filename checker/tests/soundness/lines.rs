@@ -1,12 +1,12 @@
-//! The lines of a history as a recorder writes them, so that every history of these tests goes the
-//! whole way from bytes to verdict.
+//! Formats the oracle's operations as JSON lines, so that the tests cover the whole path from bytes
+//! to verdict.
 
 use std::fmt::Write;
 
 use super::oracle::{Act, Done, Ending, Part};
 
-/// The file of the operations, each of a process of its own, in the order of time; invocations
-/// first at equal times. Every other unknown outcome is said by an `info`, the others by silence.
+/// Formats the operations in time order, with a process for each and invocations first on ties.
+/// Indeterminate operations at even indices complete with `info`; the others never complete.
 pub(crate) fn file(operations: &[Done]) -> String {
     let mut events: Vec<(u64, bool, usize)> = Vec::new();
     for (place, operation) in operations.iter().enumerate() {
@@ -36,8 +36,8 @@ pub(crate) fn file(operations: &[Done]) -> String {
     file
 }
 
-/// The type, the value and the error of an operation's last line. Errors that say nothing are there
-/// for some operations only.
+/// Returns the type, value and error of an operation's completion. Optional errors are only
+/// included for every third operation.
 fn completion<'a>(
     operation: &Done,
     told: &'a Told,
@@ -48,7 +48,7 @@ fn completion<'a>(
         (Ending::Unknown, _) => {
             ("info", &told.asked, some.then(|| r#"{"kind":"timeout"}"#.to_owned()))
         }
-        // A compare-and-set that failed without another error has compared.
+        // Without an explicit error, a failed compare-and-set would count as a mismatch.
         (Ending::Refused, Act::Cas(..) | Act::Mismatch(..)) => {
             ("fail", &told.asked, Some(r#"{"kind":"refused"}"#.to_owned()))
         }
@@ -64,7 +64,7 @@ fn completion<'a>(
     }
 }
 
-/// An operation in a file's words.
+/// The function, key, argument and result of an operation as they appear in a history file.
 struct Told {
     f: &'static str,
     key: Option<usize>,
@@ -75,7 +75,7 @@ struct Told {
 impl Told {
     fn of(act: &Act) -> Told {
         let told = |f, key, asked: String, seen: String| Told { f, key, asked, seen };
-        // What a read asks for is nothing, and what an update saw is what it asked for.
+        // A read has a null argument, and an update echoes its argument as its result.
         let reads = |f, key, seen| told(f, key, "null".to_owned(), seen);
         let does = |f, key, asked: String| told(f, key, asked.clone(), asked);
         let one = Some(0);

@@ -1,6 +1,5 @@
-//! Whether the judge is right, from bytes to verdict, by its public interface alone: against all
-//! orders of a million small histories, against thousands of planted faults, and against whatever
-//! bytes there are.
+//! End-to-end soundness tests through the checker's public API: comparison with brute force on up
+//! to a million small histories, thousands of injected violations, and fuzzing.
 
 #[path = "../common/certain.rs"]
 mod certain;

@@ -1,5 +1,5 @@
-//! Random histories of two to ten operations against all their orders, every model: ten thousand
-//! in the quick suite, a hundred thousand in the ignored tests, a million with `SQUALL_LONG=1`.
+//! Compares every model with brute force on random histories of two to ten operations: ten thousand
+//! in the quick suite, a hundred thousand in the ignored tests, and a million with `SQUALL_LONG=1`.
 //!
 //! `SQUALL_HISTORIES` sets the size of the sweep, and `SQUALL_SEED` its seed.
 
@@ -17,10 +17,10 @@ use super::lines::file;
 use super::oracle::is_linearizable;
 use super::random::{Object, history};
 
-/// Histories of all models together in the quick suite.
+/// Total number of histories, over all models, in the quick suite.
 const SAMPLE: u64 = 10_000;
 
-/// Histories of all models together in a sweep, unless the environment says otherwise.
+/// Returns the total number of histories, over all models, in a sweep.
 fn histories() -> u64 {
     let usual = if env::var_os("SQUALL_LONG").is_some() { 1_000_000 } else { 100_000 };
     number_of("SQUALL_HISTORIES", usual)
@@ -35,15 +35,15 @@ fn number_of(variable: &str, otherwise: u64) -> u64 {
     }
 }
 
-/// A way to judge a history, and to prove the answer.
+/// A function that checks a history and verifies the proof of its verdict.
 type Judge = fn(&History) -> Result<Judged, String>;
 
-/// Compares `count` histories; every answer of `expected` must have come from one in a
-/// thousand at least.
+/// Compares `checkers` with brute force on `count` histories. Each (algorithm, verdict) pair in
+/// `expected` must occur at least once per thousand histories.
 #[track_caller]
 fn compare(object: Object, count: u64, judges: &[Judge], expected: &[(&'static str, Verdict)]) {
     let mut chance = ChaCha8Rng::seed_from_u64(number_of("SQUALL_SEED", 1));
-    // A stream for each model, so that a change of one moves no other.
+    // Use one RNG stream per model, so that changing one generator does not affect the others.
     chance.set_stream(object as u64);
     let mut answers: BTreeMap<(&'static str, Verdict), u64> = BTreeMap::new();
     for number in 0..count {

@@ -1,25 +1,25 @@
-//! The definition of linearizability, word for word: is there an order of the operations, with real
-//! time kept, in which every operation could have answered as it did? It tries all orders. It knows
-//! nothing of the checker: neither its types nor its idea of an operation.
+//! A brute-force oracle that follows the definition of linearizability: it searches for an order of
+//! the operations that respects real time and explains every result. It shares no types or
+//! semantics with the checker.
 
 use rustc_hash::FxHashSet;
 
-/// Most operations of a history that all orders are tried of.
+/// Maximum number of operations that the oracle accepts.
 pub(crate) const OPERATIONS_MAX: usize = 10;
 
-/// Keys of histories with several.
+/// Number of keys in multi-key histories.
 pub(crate) const KEYS: usize = 3;
 
-/// What an operation did and saw. 0 is null: nothing written, an empty queue.
+/// An operation's function, arguments and result. The value 0 stands for null or an empty queue.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Act {
     Read(usize, i8),
     Write(usize, i8),
-    /// Found the first value, left the second.
+    /// A successful compare-and-set: key, expected value and new value.
     Cas(usize, i8, i8),
-    /// A compare-and-set that found something else than it expected; it may say what.
+    /// A failed compare-and-set: key, expected value and, if reported, the value found.
     Mismatch(usize, i8, Option<i8>),
-    /// Reads and writes of several keys in one step.
+    /// Atomic reads and writes of several keys.
     Transaction(Vec<Part>),
     Add(i8),
     Sum(i8),
@@ -33,25 +33,26 @@ pub(crate) enum Act {
     Release,
 }
 
-/// One step of a transaction.
+/// A read or write within a transaction.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Part {
     Read(usize, i8),
     Write(usize, i8),
 }
 
-/// What is known of an operation's end.
+/// Outcome of an operation as seen by its client.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Ending {
-    /// It happened and answered.
+    /// The operation took effect and returned a result.
     Happened,
-    /// It did not happen and never will.
+    /// The operation did not take effect and never will.
     Refused,
-    /// It may take effect at any time after its invocation, or never. What it saw, nobody knows.
+    /// The operation may take effect at any time after its invocation, or never. Its result is
+    /// unknown.
     Unknown,
 }
 
-/// One operation with its closed interval.
+/// An operation with its outcome and closed time interval.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Done {
     pub(crate) act: Act,
@@ -60,14 +61,15 @@ pub(crate) struct Done {
     pub(crate) ending: Ending,
 }
 
-/// What the objects hold: registers by key; a counter's sum first; a set's members by place; a
-/// queue's length and then its values; whether a lock is held first.
+/// Encoded object state. Registers are indexed by key and set members by value. Element 0 holds a
+/// counter's sum, a lock's held flag, or a queue's length, followed by its values.
 pub(crate) type State = [i8; 16];
 
-/// What they hold before any operation.
+/// State before the first operation.
 pub(crate) const INITIAL: State = [0; 16];
 
-/// The state after `act`, if it could have answered so. `blind`: what it saw does not count.
+/// Returns the state after `action`, or `None` if it is illegal in `state`. With `ignore_result`,
+/// the values that it read are not checked.
 pub(crate) fn after(state: &State, act: &Act, blind: bool) -> Option<State> {
     let mut next = *state;
     let allowed = match act {
@@ -133,17 +135,17 @@ fn place(value: i8) -> usize {
     usize::try_from(value).expect("members and lengths are not negative")
 }
 
-/// A set's members, sorted.
+/// Returns the members of a set in ascending order.
 pub(crate) fn elements(state: &State) -> Vec<i8> {
     (0..16).filter(|&value| state[place(value)] == 1).collect()
 }
 
-/// A queue's oldest value, 0 if there is none.
+/// Returns the oldest value in a queue, or 0 if it is empty.
 pub(crate) fn front(state: &State) -> i8 {
     if state[0] > 0 { state[1] } else { 0 }
 }
 
-/// Whether the operations have an order.
+/// Returns whether the operations have a linearization, by trying all orders.
 pub(crate) fn is_linearizable(operations: &[Done]) -> bool {
     let operations: Vec<&Done> =
         operations.iter().filter(|operation| operation.ending != Ending::Refused).collect();
@@ -159,7 +161,7 @@ pub(crate) fn is_linearizable(operations: &[Done]) -> bool {
     search.has_order(left, &INITIAL)
 }
 
-/// The places of some operations, as bits.
+/// Returns the indices of the operations that satisfy `predicate`, as a bit set.
 fn set_of(operations: &[&Done], wanted: impl Fn(&Done) -> bool) -> u16 {
     (0..operations.len())
         .filter(|&place| wanted(operations[place]))
@@ -168,11 +170,11 @@ fn set_of(operations: &[&Done], wanted: impl Fn(&Done) -> bool) -> u16 {
 
 struct Search<'a> {
     operations: Vec<&'a Done>,
-    /// Which operations must stand before each.
+    /// Bit set of the real-time predecessors of each operation.
     before: Vec<u16>,
-    /// Which must stand somewhere.
+    /// Bit set of the operations that every linearization must include.
     must: u16,
-    /// What was tried in vain: the operations that were left, and the state.
+    /// Memoised dead ends: the remaining operations and the state.
     failed: FxHashSet<(u16, State)>,
 }
 

@@ -1,5 +1,5 @@
-//! Faults planted into simulated queues, sets, locks and counters, a thousand of each kind, each
-//! certain by construction: all are found, with a proof that holds.
+//! Injects definite violations into simulated queues, sets, locks and counters, a thousand of each
+//! kind. The checker must find every violation and give a proof that verifies.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Write;
@@ -15,7 +15,7 @@ use super::judged::by_model;
 
 const PLANTED: usize = 1_000;
 
-/// What an operation did and saw; 0 from a queue means that it was empty.
+/// An operation's function, argument and result. `Dequeue(0)` means that the queue was empty.
 #[derive(Debug, Clone, PartialEq)]
 enum Does {
     Enqueue(i64),
@@ -37,13 +37,12 @@ struct Operation {
     unknown: bool,
 }
 
-/// How long operations take, in nanoseconds, and how much later those of unknown outcome take
-/// effect, if they do.
+/// Maximum duration of an operation, and maximum delay until an indeterminate one takes effect.
 const DURATION_NS_MAX: u64 = 20;
 const LATE_NS_MAX: u64 = 100;
 
-/// Clients in a closed loop against an object that acts at one moment within each interval. Values
-/// are unique. Only changes of queues, sets and counters are of unknown outcome.
+/// Simulates closed-loop clients of a linearizable object, with unique values. Only updates of
+/// queues, sets and counters can be indeterminate.
 fn simulated(chance: &mut ChaCha8Rng, model: ModelChoice) -> Vec<Operation> {
     let clients = chance.random_range(2..=5);
     let unknown_share = if model == ModelChoice::Mutex { 0.0 } else { 0.05 };
@@ -93,7 +92,7 @@ fn asked(model: ModelChoice, changes: bool, value: i64) -> Does {
     }
 }
 
-/// Fills in what the operations see, in the order of their moments.
+/// Applies the operations in the order of `effects` and fills in their results.
 fn take_effect(operations: &mut [Operation], effects: &[(u64, usize)]) {
     let (mut queue, mut set, mut sum, mut held) = (VecDeque::new(), BTreeSet::new(), 0, false);
     for &(_, place) in effects {
@@ -118,7 +117,7 @@ fn file(operations: &[Operation]) -> String {
         events.push((operation.invoked_ns, false, place));
         events.push((operation.returned_ns, true, place));
     }
-    // A process may return and go on within one nanosecond, never the other way round.
+    // On equal timestamps, invocations precede completions.
     events.sort_by_key(|&(time_ns, completes, place)| {
         (time_ns, completes, operations[place].invoked_ns)
     });
@@ -152,8 +151,8 @@ fn file(operations: &[Operation]) -> String {
     file
 }
 
-/// Plants a thousand faults: `plant` makes a history certainly wrong, or says that it has no place
-/// for the fault.
+/// Asserts that a violation is detected in each of a thousand histories. `inject` makes a history
+/// invalid, or returns `None` if the history has no suitable operations.
 #[track_caller]
 fn check_all_found(
     seed: u64,
@@ -239,7 +238,7 @@ fn finds_every_lost_enqueue_that_a_later_one_overtook() {
             .collect();
         let taken = |operation: &Operation| matches!(&operation.does, Does::Dequeue(value) if overtakes.contains(value));
         pick(chance, operations, taken)?;
-        // Nobody ever takes it: the dequeue that did is gone, and none is of unknown outcome.
+        // Remove the dequeue of the lost value. No indeterminate dequeue could have taken it.
         operations.retain(|operation| operation.does != Does::Dequeue(lost));
         Some(())
     });
@@ -268,8 +267,8 @@ fn finds_every_element_that_a_set_lost() {
 #[test]
 fn finds_every_lock_that_was_acquired_twice() {
     check_all_found(24, ModelChoice::Mutex, |chance, operations| {
-        // All of them happened. Now there are at least two more acquisitions than releases, and no
-        // order has room for both.
+        // All lock operations succeeded, so acquisitions then exceed releases by at least two,
+        // which no order allows.
         let release = pick(chance, operations, |operation| operation.does == Does::Release)?;
         operations[release].does = Does::Acquire;
         Some(())

@@ -1,5 +1,5 @@
-//! Faults planted into the simulated registers of `histgen`, a thousand of each kind, each certain
-//! by construction: all are found, in the one register that has it, with a proof that holds.
+//! Injects definite violations into `histgen` register histories, a thousand of each kind. The
+//! checker must find each in exactly one register and give a proof that verifies.
 
 use std::collections::HashSet;
 
@@ -15,13 +15,13 @@ use super::certain::Overwritten;
 use super::judged::{Judged, as_registers, by_model};
 use super::simulate::{Does, Fault, Flags, Operation, simulate, write};
 
-/// Faults of each kind.
+/// Number of violations injected per test.
 const PLANTED: usize = 1_000;
 
-/// Histories that may have no place for a fault, per fault.
+/// Histories generated per violation at most, since some have no suitable operations.
 const ATTEMPTS_PER_FAULT: usize = 40;
 
-/// Largest history that the general search is asked about too.
+/// Largest history that is also checked with the general search.
 const SEARCHED_MAX: usize = 60;
 
 fn flags(chance: &mut ChaCha8Rng) -> Flags {
@@ -35,7 +35,8 @@ fn flags(chance: &mut ChaCha8Rng) -> Flags {
     }
 }
 
-/// Plants a thousand faults: `plant` draws a history and makes it certainly wrong, or declines.
+/// Asserts that a violation is detected in each of a thousand histories. `generate` returns an
+/// invalid history, or `None` if the attempt failed.
 #[track_caller]
 fn check_all_found(seed: u64, plant: impl Fn(&mut ChaCha8Rng) -> Option<Vec<Operation>>) {
     let mut chance = ChaCha8Rng::seed_from_u64(seed);
@@ -68,7 +69,8 @@ fn check_found(history: &History, file: &[u8], judged: Result<Judged, String>) {
     assert_eq!(invalid, 1, "of {} registers, {judged:?}\n{}", history.keys.len(), shown());
 }
 
-/// `histgen`'s own faults, of unique and of repeated values, with and without compare-and-sets.
+/// Tests an anomaly built into `histgen`, with unique or repeated values and with or without
+/// compare-and-sets.
 #[track_caller]
 fn check_simulated(seed: u64, fault: Fault) {
     check_all_found(seed, |chance| {
@@ -76,7 +78,7 @@ fn check_simulated(seed: u64, fault: Fault) {
             fault,
             cas: *[0.0, 0.25].choose(chance).expect("two"),
             domain: *[0, 0, 5].choose(chance).expect("three"),
-            // One register, or another one would hide which writes were lost.
+            // Use one register, because with several the lost writes could not be identified.
             keys: 1,
             ..flags(chance)
         };
@@ -85,7 +87,7 @@ fn check_simulated(seed: u64, fault: Fault) {
     });
 }
 
-/// Changes one operation of a history of unique values.
+/// Asserts that the violation that `mutate` injects into a unique-value history is always detected.
 #[track_caller]
 fn check_changed(
     seed: u64,
@@ -163,8 +165,7 @@ fn finds_every_read_of_what_nobody_wrote() {
 #[ignore = "a long sweep"]
 fn finds_every_read_of_the_old_value_after_a_read_of_the_new_one() {
     check_changed(15, 0.0, |chance, operations| {
-        // The write of the new value is under way all the time, so that neither read is wrong by
-        // itself.
+        // Both reads overlap the write of the new value, so that neither is wrong on its own.
         let write = pick(chance, operations, |write| write.wrote().is_some())?;
         let new = operations[write];
         let during = |read: &Operation| {

@@ -1,5 +1,4 @@
-//! Random histories of every model: objects that act at one moment within each interval, disturbed
-//! or not, and operations thrown together.
+//! Generates random histories for every model: linearizable, perturbed or arbitrary.
 
 use rand::RngExt;
 use rand::seq::IndexedRandom;
@@ -9,15 +8,15 @@ use super::oracle::{
     Act, Done, Ending, INITIAL, KEYS, OPERATIONS_MAX, Part, State, after, elements, front,
 };
 
-/// What the operations act on.
+/// Type of object that a generated history operates on.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Object {
     Register,
-    /// Failed compare-and-sets say nothing more.
+    /// A register whose failed compare-and-sets do not report the value found.
     BareCas,
-    /// Failed compare-and-sets say what they saw.
+    /// A register whose failed compare-and-sets report the value found.
     ReportingCas,
-    /// All of these on several keys, and transactions.
+    /// Registers on several keys, with both kinds of compare-and-set and with transactions.
     Kv,
     Counter,
     Set,
@@ -25,23 +24,23 @@ pub(crate) enum Object {
     Mutex,
 }
 
-/// How a history looks.
+/// Parameters of one random history.
 #[derive(Debug, Clone, Copy)]
 struct Shape {
     object: Object,
-    /// Registers and queues: each value is written once. Counters: additions of 1. Sets: only
-    /// insertions and whole reads.
+    /// Restricts registers and queues to unique values, counters to additions of 1, and sets to
+    /// insertions and full reads.
     plain: bool,
     keys: usize,
     operations: usize,
-    /// Invocations lie within 0 and this.
+    /// Latest invocation time.
     span_ns: u64,
-    /// Operations take at most this long.
+    /// Maximum duration of an operation.
     duration_ns: u64,
 }
 
-/// A history of two to ten operations: a third linearizable by construction, a third disturbed, a
-/// third thrown together.
+/// Generates two to ten operations. A third of the histories are linearizable by construction, a
+/// third are perturbed, and a third are arbitrary.
 pub(crate) fn history(chance: &mut ChaCha8Rng, object: Object) -> Vec<Done> {
     let shape = Shape {
         object,
@@ -95,8 +94,7 @@ fn intervals(chance: &mut ChaCha8Rng, shape: Shape) -> Vec<Done> {
     (0..shape.operations).map(one).collect()
 }
 
-/// Gives every operation what it does and sees when the objects act at one moment within its
-/// interval.
+/// Picks a linearization point for each operation and assigns it an action that is legal there.
 fn take_effect(chance: &mut ChaCha8Rng, shape: Shape, operations: &mut [Done]) {
     let mut moments: Vec<(u64, usize)> = Vec::new();
     for (place, operation) in operations.iter().enumerate() {
@@ -122,8 +120,7 @@ fn take_effect(chance: &mut ChaCha8Rng, shape: Shape, operations: &mut [Done]) {
     }
 }
 
-/// Something that an object in this state could do. `fresh` is a number that no other operation of
-/// the history gets.
+/// Returns a random action that is legal in `state`. `fresh` is a value unique to this operation.
 fn act(chance: &mut ChaCha8Rng, shape: Shape, state: &State, fresh: i8) -> Act {
     let key = chance.random_range(0..shape.keys);
     let half = chance.random_ratio(1, 2);
@@ -193,18 +190,18 @@ fn transaction(chance: &mut ChaCha8Rng, shape: Shape, state: &State, fresh: i8) 
     Act::Transaction((0..1 + fresh % 3).map(part).collect())
 }
 
-/// What a write writes; null too where values repeat.
+/// Returns `fresh` in a simple history, and otherwise one of a few values, including null.
 fn written(chance: &mut ChaCha8Rng, shape: Shape, fresh: i8) -> i8 {
     if shape.plain { fresh } else { chance.random_range(0..=3) }
 }
 
-/// What an operation might see or expect: null, something written, or something never written.
+/// Returns a value to read or expect, which may be null or never written.
 fn any_value(chance: &mut ChaCha8Rng, shape: Shape) -> i8 {
     let operations = i8::try_from(shape.operations).expect("there are few operations");
     chance.random_range(0..=if shape.plain { operations + 1 } else { 4 })
 }
 
-/// Any state at all, so that acts see whatever they like.
+/// Returns a random state, so that actions generated from it have arbitrary results.
 fn any_state(chance: &mut ChaCha8Rng, shape: Shape) -> State {
     let mut state = INITIAL;
     match shape.object {
@@ -219,7 +216,7 @@ fn any_state(chance: &mut ChaCha8Rng, shape: Shape) -> State {
     state
 }
 
-/// One operation claims something else, ends otherwise, or happens at another time.
+/// Changes the interval, outcome or action of one random operation.
 fn disturb(chance: &mut ChaCha8Rng, shape: Shape, operations: &mut [Done]) {
     let (one, other) =
         (chance.random_range(0..operations.len()), chance.random_range(0..operations.len()));
@@ -231,20 +228,20 @@ fn disturb(chance: &mut ChaCha8Rng, shape: Shape, operations: &mut [Done]) {
             operation.ending =
                 *[Ending::Happened, Ending::Unknown, Ending::Refused].choose(chance).expect("three")
         }
-        // An answer with a member twice is none that a set can give.
+        // Duplicate a member, which no set read can return.
         (2, Act::Elements(saw)) if !saw.is_empty() => {
             operation.act = Act::Elements([&saw[..], &saw[..1]].concat())
         }
         _ => {
             let state = any_state(chance, shape);
-            // What it writes stays new, so that plain histories stay plain.
+            // Write an unused value, so that a simple history keeps its unique values.
             let fresh = i8::try_from(OPERATIONS_MAX + 1 + one).expect("there are few operations");
             operation.act = act(chance, shape, &state, fresh.min(15));
         }
     }
 }
 
-/// A compare-and-set that failed is known to have failed, whatever was drawn for its end.
+/// Marks indeterminate mismatches as completed, since an observed mismatch is a known outcome.
 fn settled(mut operations: Vec<Done>) -> Vec<Done> {
     for operation in &mut operations {
         if matches!(operation.act, Act::Mismatch(..)) && operation.ending == Ending::Unknown {

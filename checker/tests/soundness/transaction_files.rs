@@ -1,5 +1,5 @@
-//! Files of transactions are judged without their history, and as their history is: the same verdict,
-//! with the same witness, in every notation, also where a file is damaged.
+//! Tests that the fast path for transaction files, which builds no `History`, gives the same
+//! verdict and witness as the general path, in every format and on damaged files.
 
 #[path = "../../benches/transactions/simulate.rs"]
 mod simulate;
@@ -14,14 +14,14 @@ use squall_checker::judge::{
 use squall_checker::transactions::Level;
 use squall_checker::verdict::Verdict;
 
-/// What a person sees of a judgement.
+/// Formats the user-visible parts of a check result for comparison.
 fn seen(judgement: Judgement, notes: &[String]) -> String {
     let Judgement { verdict, findings, notes: more, levels, .. } = judgement;
     let levels = levels.expect("transactions have levels");
     format!("{verdict:?}\n{findings:#?}\n{notes:?} {more:?}\n{:#?}", levels.violations)
 }
 
-/// The answer on a file by its history; `None` if it cannot be read, or has no levels.
+/// Checks a file through its `History`. Returns `None` if it cannot be parsed or has no levels.
 fn by_history(text: &[u8], level: Option<Level>) -> Option<String> {
     let read = formats::understand(text, &ReadOptions::default(), None).ok()?;
     let judging = Judging::default();
@@ -30,7 +30,7 @@ fn by_history(text: &[u8], level: Option<Level>) -> Option<String> {
     judgement.levels.is_some().then(|| seen(judgement, &read.notes))
 }
 
-/// The answer without it; `None` if the file is left to the readers of histories.
+/// Checks a file through the fast path. Returns `None` if it needs the general parsers.
 fn at_once(text: &[u8], level: Option<Level>) -> Option<(Verdict, String)> {
     let file = formats::transactions(text, false)?;
     let notes = file.notes.clone();
@@ -38,7 +38,7 @@ fn at_once(text: &[u8], level: Option<Level>) -> Option<(Verdict, String)> {
     Some((judgement.verdict, seen(judgement, &notes)))
 }
 
-/// The same lines as Jepsen writes them.
+/// Converts JSON lines to EDN as Jepsen writes it.
 fn as_edn(lines: &str) -> String {
     let mut edn = lines.replace("null", "nil").replace("\"type\":\"", "\"type\":\":");
     for name in ["time", "type", "process", "f", "value"] {
@@ -59,7 +59,7 @@ fn as_edn(lines: &str) -> String {
         .fold(edn, |edn, f| edn.replace(&format!("[\"{f}\""), &format!("[:{f}")))
 }
 
-/// Lines whose times are so coarse that some are equal.
+/// Divides all timestamps by `step`, so that some become equal.
 fn with_ties(lines: &str, step: u64) -> String {
     let line = |line: &str| {
         let (time, rest) = line.strip_prefix("{\"time\":")?.split_once(',')?;
@@ -69,7 +69,7 @@ fn with_ties(lines: &str, step: u64) -> String {
     lines.lines().filter_map(line).collect()
 }
 
-/// Numbers that were read, as text.
+/// Turns the numbers returned by reads into strings, in about half of the completions.
 fn with_quotes(lines: &str, chance: &mut ChaCha8Rng) -> String {
     let line = |line: &str| {
         if !line.contains("\"ok\"") || chance.random_bool(0.5) {
@@ -92,7 +92,7 @@ fn with_quotes(lines: &str, chance: &mut ChaCha8Rng) -> String {
     lines.lines().map(line).collect()
 }
 
-/// Some bytes changed, lost or doubled, or two lines swapped.
+/// Changes, removes or duplicates a byte, or removes a line, once or twice.
 fn damage(text: &mut Vec<u8>, chance: &mut ChaCha8Rng) {
     const BYTES: &[u8] = b"0123456789,,:[]{}\"\" \n\\;-.xnrw";
     for _ in 0..chance.random_range(1..=2) {
@@ -106,7 +106,7 @@ fn damage(text: &mut Vec<u8>, chance: &mut ChaCha8Rng) {
                 let end = end.map_or(text.len(), |end| place + end + 1);
                 drop(text.drain(begin.map_or(0, |begin| begin + 1)..end));
             }
-            // Other values, which leave a file whole.
+            // Change a digit, which usually keeps the file well formed.
             3 => {
                 let digits: Vec<usize> =
                     (0..text.len()).filter(|&place| text[place].is_ascii_digit()).collect();
@@ -123,7 +123,7 @@ fn damage(text: &mut Vec<u8>, chance: &mut ChaCha8Rng) {
     }
 }
 
-/// A file of this seed, and whether it is damaged.
+/// Generates a transaction file from `seed`, and returns whether it is damaged.
 fn file(seed: u64) -> (Vec<u8>, bool) {
     let mut chance = ChaCha8Rng::seed_from_u64(seed);
     let store = if chance.random_bool(0.5) { Store::Serial } else { Store::Snapshot };
@@ -153,7 +153,7 @@ fn file(seed: u64) -> (Vec<u8>, bool) {
     (bytes, is_damaged)
 }
 
-/// The first line in which two answers differ.
+/// Returns the first line in which two summaries differ.
 fn apart(here: &str, there: Option<String>) -> String {
     let Some(there) = there else {
         return format!("refused by one reader, not by the other: {here}");

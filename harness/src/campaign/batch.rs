@@ -1,4 +1,4 @@
-//! Many simulated runs as one child process.
+//! Executes a batch of simulated runs in one child process.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -13,19 +13,19 @@ use crate::codec;
 use crate::sim::explore::Outcome;
 use crate::supervise::spawn_unblocked;
 
-/// What is to be played.
+/// Input file of a batch: the arguments of one run per line.
 const WORDS: &str = "words.jsonl";
-/// A line for each run that was played.
+/// Output file of a batch: one line per finished run.
 const OUTCOMES: &str = "outcomes.jsonl";
 
 impl ChildRun {
-    /// Starts a process that simulates the runs with these words, one after another. It writes into
-    /// this folder.
+    /// Spawns a process that simulates one run per element of `run_args`, in order, and writes the
+    /// outcomes to `dir`.
     ///
     /// # Errors
-    /// If the folder cannot be written, or the process not be started.
+    /// If `dir` is not writable or the process cannot be spawned.
     pub(crate) fn simulate(folder: &Path, words: &[Vec<String>]) -> Result<ChildRun> {
-        // Files and no pipes: neither side ever waits for the other.
+        // Use files instead of pipes, so that neither process blocks on the other.
         let asked = folder.join(WORDS);
         let mut file =
             File::create(&asked).with_context(|| format!("cannot create {}", asked.display()))?;
@@ -47,10 +47,10 @@ impl ChildRun {
     }
 }
 
-/// What the process has answered by now.
+/// Returns the outcomes that the simulator process has written to `dir` so far.
 pub(crate) fn outcomes(folder: &Path) -> impl Iterator<Item = Outcome> {
     let lines = File::open(folder.join(OUTCOMES)).map(|file| BufReader::new(file).lines());
     let lines = lines.into_iter().flatten().map_while(Result::ok);
-    // A line that was cut ends it.
+    // Stop at a partially written line.
     lines.map_while(|line| codec::from_json(&line).ok())
 }

@@ -1,4 +1,4 @@
-//! One `squall run` as a child process.
+//! Spawns and controls `squall run` and `squall shrink` as child processes.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -14,31 +14,31 @@ use nix::unistd::Pid;
 
 use crate::supervise::{Ended, Signals, spawn_unblocked};
 
-/// What a child is to run.
+/// The arguments and environment of a child `squall run`.
 #[derive(Debug, Default)]
 pub(crate) struct Order {
-    /// Words after `squall run --supervised --out DIR`.
+    /// Arguments after `squall run --supervised --out DIR`.
     pub(crate) words: Vec<OsString>,
-    /// The plan it reads, if it is not drawn from the words.
+    /// A plan to pass on stdin; `None` if the child generates it from its arguments.
     pub(crate) plan: Option<String>,
-    /// A folder in which programs are looked for first.
+    /// A directory to prepend to `PATH`.
     pub(crate) programs: Option<std::path::PathBuf>,
-    /// Another build of Squall that makes the run; none: this one.
+    /// Another Squall binary to run; `None` for the current executable.
     pub(crate) squall: Option<std::path::PathBuf>,
-    /// How much longer than planned it may take, as the nodes of a violation are held.
+    /// Extra time allowed for keeping the nodes frozen after a violation.
     pub(crate) holds: Duration,
-    /// Where all goes that it says; none: to our own terminal.
+    /// File for the child's stderr, with stdout discarded; `None` to inherit both.
     pub(crate) says: Option<File>,
 }
 
-/// A run that is going on. It ends with this process.
+/// A running child process of Squall, which exits when this process does.
 pub(crate) struct ChildRun(pub(super) Child);
 
 impl ChildRun {
-    /// Starts a run whose folder is made in `out`.
+    /// Spawns a run that creates its run directory in `out`.
     ///
     /// # Errors
-    /// If the process cannot be started, or does not take its plan.
+    /// If the process cannot be spawned or the plan cannot be written to it.
     pub(crate) fn start(out: &Path, order: Order) -> Result<ChildRun> {
         let own = || std::path::PathBuf::from("/proc/self/exe");
         let mut command = Command::new(order.squall.unwrap_or_else(own));
@@ -48,7 +48,8 @@ impl ChildRun {
             .args(order.words)
             .args(order.plan.is_some().then_some("--plan=-"))
             .stdin(if order.plan.is_some() { Stdio::piped() } else { Stdio::null() })
-            // A group of its own: a terminal's ctrl-C reaches us alone and is passed on once.
+            // A separate process group, so that ctrl-C reaches only the parent, which forwards it
+            // once.
             .process_group(0);
         if let Some(programs) = order.programs {
             let others = std::env::var_os("PATH").unwrap_or_default();
@@ -71,10 +72,10 @@ impl ChildRun {
         Ok(ChildRun(child))
     }
 
-    /// Starts `squall shrink` with these words, which says all into a file.
+    /// Spawns `squall shrink` with `args`, writing its stderr to `log_file`.
     ///
     /// # Errors
-    /// If the process cannot be started.
+    /// If the process cannot be spawned.
     pub(crate) fn shrink(words: Vec<OsString>, says: File) -> Result<ChildRun> {
         let mut command = Command::new("/proc/self/exe");
         command
@@ -87,7 +88,7 @@ impl ChildRun {
         Ok(ChildRun(spawn_unblocked(&mut command).context("cannot start `squall shrink`")?))
     }
 
-    /// How it ended, once it has.
+    /// Returns the child's exit status, or `None` if it is still running.
     ///
     /// # Errors
     /// If waiting fails.
@@ -95,25 +96,26 @@ impl ChildRun {
         self.0.try_wait().context("cannot wait for a run to finish")
     }
 
-    /// Asks it to end, and goes on.
+    /// Sends SIGTERM to the child without waiting for it.
     pub(crate) fn ask(&self) {
         ask_to_end(&self.0);
     }
 
-    /// Asks it to end, and awaits that.
+    /// Sends SIGTERM to the child and waits for it to exit.
     pub(crate) fn end(&mut self) {
         ask_to_end(&self.0);
         let _ = self.0.wait();
     }
 
-    /// Ends it at once, with all that it started.
+    /// Kills the child with SIGKILL, which also ends the processes that it started, and reaps it.
     pub(crate) fn kill(&mut self) {
-        // It may have ended this moment.
+        // The child may have just exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 
-    /// Awaits its end. The first signal to us is passed on, the second kills it.
+    /// Waits for the child to exit. A first signal to this process is forwarded as SIGTERM, and a
+    /// second one kills the child.
     ///
     /// # Errors
     /// If waiting fails.
@@ -123,6 +125,6 @@ impl ChildRun {
 }
 
 fn ask_to_end(child: &Child) {
-    // It may have ended this moment; then there is nothing to ask.
+    // Ignore the error: the child may have just exited.
     let _ = kill(Pid::from_raw(child.id().cast_signed()), Signal::SIGTERM);
 }

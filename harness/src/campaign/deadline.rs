@@ -1,4 +1,4 @@
-//! When a run counts as hanging, and what is saved of it then.
+//! Decides when a child run has hung, and salvages a violation from its partial history.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,29 +9,29 @@ use crate::judging;
 use crate::plan::Plan;
 use crate::results::{LATEST, RunFolder};
 
-/// What a run may take beyond all bounds of its plan: slow heals, and the checker on a busy machine.
+/// Time allowed beyond the plan's bounds, for slow heals and for the checker on a loaded machine.
 const SLACK: Duration = Duration::from_secs(90);
 
-/// What a run may take until its plan is written.
+/// Time limit of a run until it has written its plan.
 pub(super) const PLANNED_MAX: Duration = Duration::from_secs(120);
 
-/// The time limit of one run, which follows from the plan that the run writes.
+/// The time limit of a child run, derived from the plan that the run writes.
 pub(super) struct Deadline {
-    /// Where the run makes its folder.
+    /// The directory in which the run creates its run directory.
     out: PathBuf,
-    /// The newest run in `out` before this one.
+    /// The latest run in `out` before this one started.
     before: Option<PathBuf>,
     began: Instant,
-    /// The limit while the plan is not known.
+    /// The limit that applies until the plan is known.
     unplanned: Duration,
-    /// The limit by the plan, once that is known.
+    /// The limit derived from the plan, once it is known.
     planned: Option<Duration>,
-    /// How long the frozen nodes of a violation may be held in addition.
+    /// Extra time allowed for keeping the nodes frozen after a violation.
     holds: Duration,
 }
 
 impl Deadline {
-    /// For a run that is about to start.
+    /// Starts the deadline. Call it just before spawning the run.
     pub(super) fn start(out: &Path, unplanned: Duration, holds: Duration) -> Deadline {
         let before = fs::read_link(out.join(LATEST)).ok();
         Deadline {
@@ -44,7 +44,7 @@ impl Deadline {
         }
     }
 
-    /// How long the run may take, as far as is known now.
+    /// Returns the current time limit, reading the run's plan once it exists.
     pub(super) fn limit(&mut self) -> Duration {
         self.planned = self.planned.or_else(|| {
             let plan = Plan::from_json(&codec::read_file(self.folder()?.plan()).ok()?).ok()?;
@@ -53,19 +53,19 @@ impl Deadline {
         self.planned.map_or(self.unplanned, |planned| planned.saturating_add(self.holds))
     }
 
-    /// Whether the run has taken longer than it may.
+    /// Returns whether the run has exceeded its time limit.
     pub(super) fn has_passed(&mut self) -> bool {
         self.began.elapsed() > self.limit()
     }
 
-    /// Checks what a run recorded before it was cut off. If that shows a violation, the run gets its
-    /// verdict and reports, and this returns true. Otherwise it stays without a verdict, because a prefix
-    /// cannot be valid.
+    /// Checks the partial history of a killed run. If it has a violation, writes the verdict and
+    /// reports and returns true. Otherwise the run gets no verdict, because a prefix cannot prove
+    /// validity.
     pub(super) fn save_violation(&self) -> bool {
         self.folder().is_some_and(|folder| judging::judge_if_invalid(&folder).unwrap_or(false))
     }
 
-    /// The run's folder, once it exists.
+    /// Returns the run's directory, or `None` if it does not exist yet.
     fn folder(&self) -> Option<RunFolder> {
         let newest = fs::read_link(self.out.join(LATEST)).ok();
         let own = newest.filter(|newest| Some(newest) != self.before.as_ref())?;

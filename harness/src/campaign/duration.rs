@@ -1,9 +1,10 @@
-//! How long many runs are going to take.
+//! Estimates how long a series of runs will take.
 
-/// What a run takes beside its load: the start, the final reads and the check.
+/// Overhead of a run besides its workload: start-up, final reads and checking.
 const AROUND_MS: u64 = 2_500;
 
-/// `40 s` or `12 min`, for so many runs with this much load in all.
+/// Formats the expected duration of `n_runs` runs with `load_ms` of workload in total, such as
+/// `40 s` or `12 min`.
 pub(crate) fn expected_duration(n_runs: u64, load_ms: u64) -> String {
     match (load_ms + n_runs * AROUND_MS) / 1_000 {
         seconds @ ..90 => format!("{seconds} s"),

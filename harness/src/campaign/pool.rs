@@ -1,5 +1,5 @@
-//! Runs that are under way: started into folders of their own, ended in order, and killed if they
-//! hang.
+//! Supervises concurrent runs as child processes. Each run gets its own directory, is stopped
+//! gracefully on a signal, and is killed if it hangs.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
@@ -14,23 +14,23 @@ use super::{ChildRun, Order};
 use crate::results::left::SAYS;
 use crate::supervise::Signals;
 
-/// How long runs may take to end in order.
+/// Time that runs get to shut down gracefully before they are killed.
 const STOP_GRACE: Duration = Duration::from_secs(15);
 
-/// Several runs at once; `T` says what each is for.
+/// A set of concurrent child runs, each tagged with a caller-defined `T`.
 pub(crate) struct Pool<T> {
     signals: Signals,
     running: Vec<Running<T>>,
-    /// What a run may take until its plan is written.
+    /// Time limit of a run until it has written its plan.
     planned_max: Duration,
-    /// When a person asked them to end.
+    /// Time at which the user asked the runs to stop.
     asked_at: Option<Instant>,
     longest_limit: Duration,
 }
 
 struct Running<T> {
     what: T,
-    /// Where its folder is made.
+    /// Directory in which the run creates its run directory.
     out: PathBuf,
     began: Instant,
     /// The time limit from the run's plan, or `None` for a child added with [`Pool::adopt`].
@@ -39,25 +39,25 @@ struct Running<T> {
     missed_limit: Option<Duration>,
 }
 
-/// A run that has ended.
+/// A child run that has exited.
 pub(crate) struct Done<T> {
     pub(crate) what: T,
     pub(crate) out: PathBuf,
     pub(crate) took: Duration,
     pub(crate) status: ExitStatus,
-    /// Whether a person asked for its end.
+    /// Whether the user interrupted the run.
     pub(crate) interrupted: bool,
-    /// Whether it was killed before its verdict, and had recorded a violation by then.
+    /// Whether the run was killed before its verdict, but had already recorded a violation.
     pub(crate) was_cut_off_with_violation: bool,
     /// The run's time limit, if the pool killed the run for exceeding it.
     pub(crate) missed_limit: Option<Duration>,
 }
 
 impl<T> Pool<T> {
-    /// No run yet. To be made before the first thread starts.
+    /// Creates an empty pool and takes over signal handling. Call this before spawning any thread.
     ///
     /// # Errors
-    /// If signals cannot be read.
+    /// Fails if signal handling cannot be set up.
     pub(crate) fn new() -> Result<Pool<T>> {
         Ok(Pool {
             signals: Signals::take()?,
@@ -68,17 +68,17 @@ impl<T> Pool<T> {
         })
     }
 
-    /// What heeds ctrl-C, for what is done between two runs.
+    /// Returns the signal listener, so that work between runs can react to Ctrl-C.
     pub(crate) fn signals(&self) -> &Signals {
         &self.signals
     }
 
-    /// The same, for runs of another kind.
+    /// Hands over the signal listener, for runs that do not use a pool.
     pub(crate) fn into_signals(self) -> Signals {
         self.signals
     }
 
-    /// How many are under way.
+    /// Returns the number of runs in progress.
     pub(crate) fn len(&self) -> usize {
         self.running.len()
     }
@@ -93,10 +93,10 @@ impl<T> Pool<T> {
         self.longest_limit
     }
 
-    /// Starts a run whose folder is made in `out`. What it says goes into a file there.
+    /// Starts a run under `out`, with its output redirected to a file there.
     ///
     /// # Errors
-    /// If the folder cannot be written, or the process not be started.
+    /// Fails if the directory cannot be written or the process cannot be spawned.
     pub(crate) fn start(&mut self, what: T, out: PathBuf, order: Order) -> Result<()> {
         fs::create_dir_all(&out).with_context(|| format!("cannot create {}", out.display()))?;
         let says =
@@ -104,10 +104,10 @@ impl<T> Pool<T> {
         self.start_aloud(what, out, Order { says: Some(says), ..order })
     }
 
-    /// Starts a run that says all to our own terminal, unless its order names a file.
+    /// Starts a run that writes to this process's terminal, unless `order` names an output file.
     ///
     /// # Errors
-    /// If the process cannot be started.
+    /// Fails if the process cannot be spawned.
     pub(crate) fn start_aloud(&mut self, what: T, out: PathBuf, order: Order) -> Result<()> {
         let deadline = Deadline::start(&out, self.planned_max, order.holds);
         let child = ChildRun::start(&out, order)?;
@@ -121,11 +121,13 @@ impl<T> Pool<T> {
         self.running.push(Running::new(what, out, child, None));
     }
 
-    /// Awaits the end of a run; `None` if none is under way. A first signal asks all to end, and a
-    /// second one kills them. A run that hangs is killed, and its last words say so.
+    /// Waits for the next run to exit, or returns `None` if none is running.
+    ///
+    /// The first signal asks all runs to stop, and the second kills them. A run that hangs is
+    /// killed, and an error message is appended to its output.
     ///
     /// # Errors
-    /// If waiting fails.
+    /// Fails if waiting for a child process fails.
     pub(crate) fn next(&mut self) -> Result<Option<Done<T>>> {
         while !self.running.is_empty() {
             if let Some(done) = self.try_next()? {
@@ -187,7 +189,7 @@ impl<T> Pool<T> {
         for run in &mut self.running {
             let Some(deadline) = &mut run.deadline else { continue };
             self.longest_limit = self.longest_limit.max(deadline.limit());
-            // One that ended a moment ago is taken at the next look.
+            // A run that has just exited is collected by the next poll.
             if run.child.ended()?.is_none() && deadline.has_passed() {
                 run.missed_limit = Some(deadline.limit());
                 run.child.kill();
@@ -205,7 +207,7 @@ impl<T> Running<T> {
     fn finish(self, status: ExitStatus, interrupted: bool) -> Done<T> {
         let Running { what, out, began, deadline, missed_limit, .. } = self;
         let took = began.elapsed();
-        // Whoever pressed ctrl-C does not want to wait for a check.
+        // Skip the check after Ctrl-C, since the user does not want to wait for it.
         let was_cut_off_with_violation = status.code().is_none()
             && !interrupted
             && deadline.is_some_and(|deadline| deadline.save_violation());
@@ -218,7 +220,8 @@ impl<T> Done<T> {
     fn log_missed_limit(&self) {
         let Some(most) = self.missed_limit else { return };
         let says = OpenOptions::new().append(true).open(self.out.join(SAYS));
-        // Without a file it spoke to the terminal, where its missing verdict is told.
+        // A run without an output file wrote to the terminal, where its missing verdict is
+        // reported.
         let _ = says.and_then(|mut says| {
             writeln!(says, "error: the run did not finish within {} s", most.as_secs())
         });

@@ -1,4 +1,4 @@
-//! One plan, run to see whether a certain violation comes again.
+//! Runs a plan, for real or in the simulator, to test whether a given violation reproduces.
 
 use std::ffi::OsString;
 use std::fs;
@@ -20,21 +20,21 @@ use crate::seed::derived_seed;
 use crate::sim::explore;
 use crate::supervise::Signals;
 
-/// Runs of plans, and the violation that is looked for.
+/// Runs reproduction attempts for one target violation.
 pub(crate) struct Trials {
     pool: Pool<()>,
-    /// Where runs put their folders.
+    /// Parent of the attempts' run directories.
     out: PathBuf,
-    /// Further words of every run.
+    /// Extra arguments passed to every run.
     words: Vec<OsString>,
-    /// Whether no process is started: all runs are simulated.
+    /// Whether runs are simulated instead of spawned as processes.
     simulated: bool,
     wanted: Wanted,
-    /// Runs so far.
+    /// Number of attempts completed so far.
     pub(crate) runs: u32,
 }
 
-/// The group of failures ([`group`]) that counts as a hit.
+/// The failure group (see [`group`]) that counts as a reproduction.
 struct Wanted {
     name: String,
     /// Whether a run has reported exactly this name. Until then the name may be in the wording of an
@@ -48,7 +48,7 @@ impl Wanted {
             || (!self.is_current && group::identity(name) == group::identity(&self.name))
     }
 
-    /// Classifies a run by the verdict that it left.
+    /// Classifies a run by its stored verdict.
     fn classify(&mut self, left: Option<&Left>, system: &str) -> Seen {
         let Some(left) = left else { return Seen::Nothing };
         let groups = left.violations().map(|it| group::name(system, &it.rule, &it.message));
@@ -66,72 +66,72 @@ impl Wanted {
     }
 }
 
-/// What a run showed.
+/// The outcome of one reproduction attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Seen {
-    /// The violation that is looked for.
+    /// The target violation reproduced.
     Hit,
-    /// Another one, by the name of its group.
+    /// A different violation occurred, in the named failure group.
     Other(String),
-    /// None, in a run that proves something.
+    /// The run was valid.
     Clean,
-    /// Nothing either way.
+    /// The run was inconclusive or left no verdict.
     Nothing,
 }
 
-/// A run that has ended. Its folder goes when the next one begins.
+/// A finished reproduction attempt. Its directory is deleted when the next attempt starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Trial {
     pub(crate) seen: Seen,
     pub(crate) folder: Option<RunFolder>,
-    /// The error that it ended with, if it said one.
+    /// The run's final error message, or an empty string.
     pub(crate) last_words: String,
 }
 
 impl Trials {
-    /// Prepares runs below `out` that look for this group of failures.
+    /// Prepares attempts under `out` to reproduce the failure group `target`.
     ///
     /// # Errors
-    /// If signals cannot be read.
+    /// Fails if signal handling cannot be set up.
     pub(crate) fn new(out: &Path, words: Vec<OsString>, wanted: String) -> Result<Trials> {
         let out = out.join("running");
         let wanted = Wanted { name: wanted, is_current: false };
         Ok(Trials { pool: Pool::new()?, out, words, simulated: false, wanted, runs: 0 })
     }
 
-    /// The same in the simulator, where each run has a seed of its own.
+    /// Switches to the simulator, where each attempt gets its own seed.
     pub(crate) fn simulated(self) -> Trials {
         Trials { simulated: true, ..self }
     }
 
-    /// What heeds ctrl-C, for what is done between two runs.
+    /// Returns the signal listener, so that work between runs can react to Ctrl-C.
     pub(crate) fn signals(&self) -> &Signals {
         self.pool.signals()
     }
 
-    /// The same, for runs of another kind.
+    /// Hands over the signal listener, for runs that are not reproduction attempts.
     pub(crate) fn into_signals(self) -> Signals {
         self.pool.into_signals()
     }
 
-    /// Runs another program from now on.
+    /// Replaces the extra arguments of later runs, to test a different program.
     pub(crate) fn set_words(&mut self, words: Vec<OsString>) {
         self.words = words;
     }
 
-    /// Runs a plan once; `None` if a person ended it.
+    /// Runs `plan` once. Returns `None` if the user interrupted it.
     ///
     /// # Errors
-    /// If the run cannot be started.
+    /// Fails if the run cannot be started.
     pub(crate) fn run(&mut self, plan: &Plan) -> Result<Option<Trial>> {
         Ok(self.run_at_once(plan, 1)?.and_then(|mut trials| trials.pop()))
     }
 
-    /// Runs a plan several times at once, and awaits all ends: who stopped at the first violation
-    /// would see it too often. `None` if a person ended them.
+    /// Runs `plan` `jobs` times concurrently and waits for all runs, since stopping at the first
+    /// violation would overestimate its rate. Returns `None` if the user interrupted them.
     ///
     /// # Errors
-    /// If a run cannot be started.
+    /// Fails if a run cannot be started.
     pub(crate) fn run_at_once(&mut self, plan: &Plan, jobs: u32) -> Result<Option<Vec<Trial>>> {
         self.clean();
         let outs: Vec<PathBuf> = (0..jobs).map(|job| self.out.join(job.to_string())).collect();
@@ -185,16 +185,16 @@ impl Trials {
         Trial { seen, folder, last_words: last_words(out) }
     }
 
-    /// Removes what the last runs left.
+    /// Deletes the directories of the previous attempts.
     pub(crate) fn clean(&self) {
         let _ = fs::remove_dir_all(&self.out);
     }
 }
 
-/// The verdict of a simulated run, its folder, and the error that it ended with.
+/// The verdict, run directory and error message of a simulated run.
 type Simulated = (Option<Left>, Option<RunFolder>, String);
 
-/// Simulates a run; one with a violation gets a folder, like a real one.
+/// Simulates a run and, if it has a violation, writes a run directory as a real run would.
 fn simulate(out: &Path, plan: &Plan) -> Result<Simulated> {
     let (left, last_words) = match explore::leaves(plan) {
         Ok(left) => (Some(left), String::new()),

@@ -1,4 +1,4 @@
-//! `squall bisect`: the revision that brought a violation.
+//! Implements `squall bisect`, which finds the revision that introduced a violation.
 
 use std::path::PathBuf;
 
@@ -52,7 +52,8 @@ pub(super) struct BisectArgs {
     history: HistoryArgs,
 }
 
-/// Names the first bad revision: 0 if it was found, 2 if the violation comes too rarely.
+/// Bisects and prints the first bad revision. Returns 0 if it was found, or 2 if the violation
+/// reproduces too rarely.
 pub(super) fn bisect(args: &BisectArgs) -> Result<u8> {
     let input = history_file::open(&args.input, &args.out)?;
     let broken = Broken::expected(&input, &args.history)?;

@@ -1,5 +1,5 @@
-//! `squall check`: judges a saved history; also the last step of every run, so that both say the
-//! same.
+//! Implements `squall check`, which checks a saved history. Every run ends with the same code, so
+//! that both give the same verdict.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -59,8 +59,8 @@ pub(super) struct CheckArgs {
 }
 
 impl CheckArgs {
-    /// The arguments of `squall check FILE` without any option; `None` for any other command line.
-    /// Building clap's parser takes as long as judging a small history.
+    /// Parses a plain `squall check FILE` without clap, whose parser takes as long to build as a
+    /// small history takes to check. Returns `None` for any other command line.
     pub(super) fn without_options(words: &[OsString]) -> Option<CheckArgs> {
         let [_, verb, input] = words else { return None };
         let is_path = input.as_encoded_bytes().first().is_some_and(|first| *first != b'-');
@@ -94,7 +94,7 @@ pub(super) struct Wishes {
     proof: Option<PathBuf>,
 }
 
-/// Judges what the user named.
+/// Checks the run or history file named in `args`, or verifies a proof for it.
 pub(super) fn check(args: &CheckArgs) -> Result<u8> {
     memory::explain_refusals();
     args.judging.refuse_contradiction()?;
@@ -113,8 +113,8 @@ pub(super) fn check(args: &CheckArgs) -> Result<u8> {
     judge_and_print(&input, &args.input, &args.history, &args.judging, &args.wishes, done)
 }
 
-/// Judges a run or a file, prints what it is worth, stores it in a run's folder, and returns the
-/// exit code. `typed` is how the user may name it.
+/// Checks a run or history file, prints the verdict, saves it in the run directory if there is one,
+/// and returns the exit code. `display_path` is the input's path for use in suggested commands.
 pub(super) fn judge_and_print(
     input: &Input,
     typed: &Path,
@@ -124,7 +124,7 @@ pub(super) fn judge_and_print(
     done: Done,
 ) -> Result<u8> {
     let command = judging.model_program.as_deref();
-    // Only a page, a proof and a model program need what the operations did.
+    // Only an HTML report, a proof and a model program need the operations' full contents.
     let is_outlined = input.folder().is_none()
         && wishes.report.is_none()
         && wishes.proof.is_none()
@@ -137,7 +137,7 @@ pub(super) fn judge_and_print(
     if let (Contents::History(read), Some(_)) = (&contents, &wishes.proof) {
         history_file::refuse_unportable(&read.main.history, "a proof")?;
     }
-    // A run has its own way to heed signals.
+    // A run handles signals itself.
     let interrupt = (done != Done::Run).then(Interrupt::watch).transpose()?;
     if let Some(interrupt) = interrupt.as_ref().filter(|_| contents.is_large()) {
         interrupt.start();
@@ -202,13 +202,14 @@ pub(super) fn judge_and_print(
     }
     report.judgement.notes.extend(input.folder().and_then(what_served));
     say_what_was_guessed(history, &report);
-    // What was stored of the run before may say more, and it depends on no outside program.
+    // Keep the stored verdict: it may be more complete, and it depends on no external model
+    // program.
     let keeps_folder = ended_early || command.is_some();
     let witness_at = if keeps_folder { WitnessAt::Inline } else { store(input, &report)? };
     if let Some(path) = &wishes.picture {
         store_picture(path, &report)?;
     }
-    // The plan that the page names strikes the same nodes.
+    // Save the replay plan first, since the report refers to it for hitting the same nodes.
     if let (Done::Run, Some(folder)) = (done, input.folder()) {
         store_replay(folder, history);
     }
@@ -223,7 +224,7 @@ pub(super) fn judge_and_print(
         stdout::print(&report.verdict_text(&witness_at));
         if done != (Done::Check { numbers: false }) {
             stdout::print(&report.numbers_text());
-            // Not on stdout, which is the same on every machine.
+            // Timings go to stderr, since stdout must be identical on every machine.
             stdout::note(&format!("checked in {:.2} s", deadline.elapsed().as_secs_f64()));
         }
         stdout::print(&hints::text(&report, done, typed, input.folder()));
@@ -235,7 +236,7 @@ pub(super) fn judge_and_print(
     Ok(report.exit_code())
 }
 
-/// The budget, if it ended anything. A level that is known needs no more time.
+/// Adds a note if the time budget cut the check short, unless all isolation levels were decided.
 fn say_what_ended(report: &mut Report, deadline: &Deadline) {
     let levels = report.judgement.levels.as_ref();
     if levels.is_none_or(|levels| !levels.undecided.is_empty()) {
@@ -243,7 +244,7 @@ fn say_what_ended(report: &mut Report, deadline: &Deadline) {
     }
 }
 
-/// A history is not replaced by what was found out about it.
+/// Returns a usage error if the output `path` is the history file being checked.
 fn refuse_to_overwrite(path: &Path, history: &Path) -> Result<()> {
     match (path.canonicalize(), history.canonicalize()) {
         (Ok(path), Ok(history)) if path == history => Err(usage(
@@ -257,7 +258,7 @@ fn refuse_to_overwrite(path: &Path, history: &Path) -> Result<()> {
     }
 }
 
-/// The model, if nobody named it.
+/// Prints which model was used, if it was inferred from the operation names.
 fn say_what_was_guessed(history: &History, report: &Report) {
     let examination = &report.judgement.examination;
     if examination.chosen == Chosen::Guessed && !history.operations.is_empty() {
@@ -268,8 +269,8 @@ fn say_what_was_guessed(history: &History, report: &Report) {
     }
 }
 
-/// Writes the judgement into the run's folder; a folder that may only be read is judged all the
-/// same.
+/// Saves the verdict in the run directory. A write failure only prints a note, so that read-only
+/// runs can be checked.
 fn store(input: &Input, report: &Report) -> Result<WitnessAt> {
     let Some(folder) = input.folder() else {
         return Ok(WitnessAt::Inline);
@@ -283,14 +284,14 @@ fn store(input: &Input, report: &Report) -> Result<WitnessAt> {
     }
 }
 
-/// Writes the history of a run as bytes too. It is a convenience, and no reason to lose a run.
+/// Also saves the history in binary format. The copy is a convenience, so errors are only logged.
 fn store_binary(folder: &RunFolder, history: &History) {
     if let Err(error) = folder.write_binary_history(history) {
         tracing::warn!(%error, "cannot write the binary history");
     }
 }
 
-/// Writes the picture where the user wants it, or says why there is none.
+/// Writes the diagram of the violation to `path`, or explains why there is none.
 fn store_picture(path: &Path, report: &Report) -> Result<()> {
     let Some(picture) = &report.picture else {
         stdout::note("no picture written: there is no safety violation to draw");

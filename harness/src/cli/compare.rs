@@ -1,4 +1,4 @@
-//! `squall compare`: settings side by side.
+//! Implements `squall compare`, which measures several configurations side by side.
 
 use std::path::{Path, PathBuf};
 
@@ -115,7 +115,7 @@ enum Switch {
     Off,
 }
 
-/// Numbers from one to another.
+/// An inclusive range of quorum sizes, as given to `--r` or `--w`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Range(u32, u32);
 
@@ -128,7 +128,8 @@ fn range(text: &str) -> Result<Range, String> {
         .ok_or_else(|| "expected a number, or a range such as 1..3".to_owned())
 }
 
-/// Runs and prints the table. Violations are what is measured here, so they do not make it fail.
+/// Runs the comparison and prints its table. Violations are measurements here and do not affect the
+/// exit code.
 pub(super) fn compare(args: &CompareArgs) -> Result<u8> {
     let seed = args.seed.map_or_else(draw_seed, Ok)?;
     stdout::note(&format!("seed {seed}"));
@@ -180,10 +181,10 @@ pub(super) fn compare(args: &CompareArgs) -> Result<u8> {
     Ok(if played.interrupted { exit::INTERRUPTED } else { exit::VALID })
 }
 
-/// The default length of a run.
+/// Default duration of a run.
 const TIME_MS: u64 = 5_000;
 
-/// How long it is going to take.
+/// Describes the number of runs and their expected total duration.
 fn expected(options: &Options) -> String {
     let storms = options.faults.len() + options.concurrency.len();
     let runs = (options.variants.len() * storms) as u64 * u64::from(options.repetitions);
@@ -191,7 +192,7 @@ fn expected(options: &Options) -> String {
     format!("{runs} runs, which will take about {time}; adjust with `--time` and `--repetitions`")
 }
 
-/// Each setting with each program, which its name then says.
+/// Pairs each configuration with each program, adding the program's name where it is needed.
 fn with_programs(variants: Vec<Variant>, programs: &[String]) -> Result<Vec<Variant>> {
     let runs: Vec<_> = variants.iter().map(|variant| variant.words.clone()).collect();
     let mut all = Vec::new();
@@ -209,14 +210,14 @@ fn with_programs(variants: Vec<Variant>, programs: &[String]) -> Result<Vec<Vari
         }
     }
     if programs.is_empty() {
-        // Settings may name their own.
+        // A configuration may name its own program.
         ProgramArgs::default().of_runs(&runs)?;
         return Ok(variants);
     }
     Ok(all)
 }
 
-/// What a change of the members costs the first quorum store among the settings.
+/// Computes the keys moved by a membership change, for the first `quorum` configuration.
 fn moved(variants: &[Variant]) -> Option<compare::Moved> {
     let plan = |variant: &Variant| {
         let words = [&variant.words[..], &["--seed=1".to_owned()]].concat();
@@ -267,7 +268,7 @@ fn variants(args: &CompareArgs) -> Result<Vec<Variant>> {
 }
 
 fn quorum((n, r, w): (u32, u32, u32), versions: Versions, write_back: Switch) -> Variant {
-    // As many nodes as usual, or more where the replicas need them.
+    // Use the default of five nodes, or more if there are more replicas.
     let numbers = [("nodes", n.max(5)), ("n", n), ("r", r), ("w", w)];
     let mut words = vec!["quorum".to_owned()];
     words.extend(numbers.map(|(name, value)| format!("--{name}={value}")));

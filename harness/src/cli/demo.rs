@@ -1,7 +1,8 @@
-//! `squall demo`: published bugs of released databases, found again on this machine.
+//! Implements `squall demo`, which reproduces published bugs of released databases on this machine.
 //!
-//! A demo is a folder with the checks of `squall gate`: one of a release with a bug, which must be
-//! found, and one of a release without it. What this command adds is a name, and what the find means.
+//! A demo is a directory with a `squall gate` file of two checks: one must find the bug in an
+//! affected release, and the other must pass on a fixed release. This command adds a name for the
+//! demo and an explanation of the finding.
 
 mod built_in;
 
@@ -22,7 +23,7 @@ use crate::report::words::{plural, shown};
 use crate::results::{self, Input, LATEST};
 use crate::seed::draw_seed;
 
-/// The file of checks in each demo.
+/// Name of the gate file in each demo directory.
 const GATE: &str = "gate.toml";
 
 /// What `squall demo` takes.
@@ -46,7 +47,7 @@ pub(super) struct DemoArgs {
     out: Option<PathBuf>,
 }
 
-/// Lists the demos, or plays one: 0 if the bug was found, and only where it is.
+/// Lists the demos, or runs one. Returns 0 if the bug was found in the affected release only.
 pub(super) fn demo(args: &DemoArgs) -> Result<u8> {
     let Some(named) = &args.name else {
         stdout::print(&list());
@@ -65,7 +66,7 @@ pub(super) fn demo(args: &DemoArgs) -> Result<u8> {
         }
         None => return Err(unknown(named)),
     };
-    // The checks name files beside them.
+    // The checks refer to files by paths relative to the demo directory.
     std::env::set_current_dir(&folder)
         .with_context(|| format!("cannot change to the directory {}", folder.display()))?;
     let text = Gate::text(Path::new(GATE)).map_err(|error| {
@@ -91,7 +92,7 @@ pub(super) fn demo(args: &DemoArgs) -> Result<u8> {
     let (mut refusal, n_checks) = (None, gate.checks.len());
     gate.checks.retain(|check| match check.fetch() {
         Ok(()) => true,
-        // Without the release that has it, the bug cannot be found here.
+        // The bug cannot be reproduced without the affected release.
         Err(error) if check.expect == Expected::Invalid => {
             refusal.get_or_insert(error);
             false
@@ -105,7 +106,7 @@ pub(super) fn demo(args: &DemoArgs) -> Result<u8> {
         Some(error) => judge_recorded(&demo, Some(error)),
         None => {
             let code = play_it(&gate, &demo, args.seed, &out)?;
-            // A find proves little without the release that is to be free of it.
+            // Finding the bug proves little if the check of the fixed release was skipped.
             let is_whole = gate.checks.len() == n_checks;
             Ok(if code == exit::VALID && !is_whole { exit::UNKNOWN } else { code })
         }
@@ -144,7 +145,8 @@ fn write(files: &[built_in::File], out: &Path) -> Result<()> {
     })
 }
 
-/// Judges what was recorded when the bug was found; `why` nothing can be started.
+/// Checks the history recorded when the bug was found. `why` is the error that prevented a live
+/// run.
 fn judge_recorded(demo: &Demo, why: Option<anyhow::Error>) -> Result<u8> {
     let Some(history) = &demo.recorded else {
         let why = why.unwrap_or_else(|| usage("this demo has no recorded history", ""));
@@ -169,13 +171,13 @@ fn judge_recorded(demo: &Demo, why: Option<anyhow::Error>) -> Result<u8> {
     stdout::print(&format!("\n{}", told(demo)));
     Ok(match code {
         exit::INVALID => exit::VALID,
-        // A history without its violation is a demo that is broken.
+        // If the recorded history has no violation, the demo is broken.
         exit::VALID => exit::INVALID,
         code => code,
     })
 }
 
-/// What the find means, and who published it.
+/// Explains what the finding means and where the bug was published.
 fn told(demo: &Demo) -> String {
     let meaning = demo.meaning.as_ref().map(|it| format!("{}\n", shown(it))).unwrap_or_default();
     format!("{meaning}published: {}\n", shown(&demo.source))
@@ -198,7 +200,7 @@ fn play_it(gate: &Gate, demo: &Demo, seed: Option<u64>, out: &Path) -> Result<u8
     })
 }
 
-/// What a check found, with its witness, or why it found nothing.
+/// Describes the violation that a check found, with its witness, or why it found none.
 fn told_check(check: &Checked, out: &Path) -> String {
     let name = shown(&check.name);
     let found = check.runs.iter().position(|run| run.violated == Some(true));

@@ -1,4 +1,4 @@
-//! `--exact`: a run in an emulated machine, and the same bytes again.
+//! Implements `--exact`, which records a run in an emulated machine and replays it byte for byte.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
@@ -22,11 +22,11 @@ use crate::results::left::Left;
 use crate::results::{RunFolder, results_error, stored};
 use crate::systems::program::{PROGRAM_FORMAT, Program};
 
-/// Operations a second where the user names no number: the machine computes as much in a second as a
-/// real one does in a twentieth.
+/// Default operations per second. The emulated machine is about twenty times slower than a real
+/// one.
 const RATE: u32 = 100;
 
-/// Reads a time of the report: `12.4s`, `12.4`, `900ms`.
+/// Parses a time as the report prints it: `12.4s`, `12.4` or `900ms`.
 pub(super) fn parse_moment_ms(text: &str) -> Result<u64, String> {
     let (number, factor) = match text.strip_suffix("ms") {
         Some(number) => (number, 1.0),
@@ -38,27 +38,28 @@ pub(super) fn parse_moment_ms(text: &str) -> Result<u64, String> {
         .ok_or_else(|| "expected a time since the start of the workload, such as 12.4s".into())
 }
 
-/// Most nodes that one emulated processor can run.
+/// Maximum number of nodes that the single emulated CPU can run.
 const NODES_MAX: u32 = 9;
 
-/// What is to be recorded.
+/// The plan and options of a run to record.
 pub(super) struct Wish<'a> {
     pub(super) plan: Plan,
     /// The program under test, if the user named one.
     pub(super) program: Option<Program>,
-    /// What the user asked for, if the plan was drawn from that.
+    /// The faults that the user requested, if the plan was generated from them.
     pub(super) faults: Option<&'a str>,
     pub(super) out: &'a Path,
 }
 
-/// Records a run and judges it.
+/// Records a run in the emulated machine and checks its history.
 pub(super) fn run(wish: Wish<'_>) -> Result<u8> {
     stdout::note(&format!("seed {}", wish.plan.seed));
     let seed = wish.plan.seed;
     record(wish, seed)?.map_or(Ok(exit::INTERRUPTED), super::run::judge)
 }
 
-/// Records a plan; `None` if a person ended it. With another `seed` the same plan goes another way.
+/// Records one execution of a plan, or returns `None` if the user interrupted it. A different
+/// `seed` gives a different execution of the same plan.
 fn record(wish: Wish<'_>, seed: u64) -> Result<Option<RunFolder>> {
     let Wish { mut plan, program, faults, out } = wish;
     let nodes = plan.system.nodes() + plan.spares;
@@ -73,7 +74,7 @@ fn record(wish: Wish<'_>, seed: u64) -> Result<Option<RunFolder>> {
     if plan.workload.options().rate == squall_workloads::Options::default().rate {
         plan.workload.set_rate(RATE);
     }
-    // Inside, no engine hands an image out.
+    // Resolve the image here, since the emulated machine has no container engine.
     let usual = || plan.system.has_image().then(|| Program::usual(&plan.system));
     let program = program.map(Ok).or_else(usual).transpose()?;
     let image = exact::image(&plan, program.as_ref())?;
@@ -96,7 +97,8 @@ fn record(wish: Wish<'_>, seed: u64) -> Result<Option<RunFolder>> {
     Ok(Some(folder))
 }
 
-/// The folder of a run that was recorded to its end; `None` if a person ended it.
+/// Returns the directory of a complete recording and discards an incomplete one. Returns `None` if
+/// the user interrupted it.
 fn whole(folder: RunFolder, recorded: Result<()>) -> Result<Option<RunFolder>> {
     if let Err(error) = recorded {
         folder.discard();
@@ -116,7 +118,8 @@ fn whole(folder: RunFolder, recorded: Result<()>) -> Result<Option<RunFolder>> {
     Ok(Some(folder))
 }
 
-/// Plays a recorded run several times, compares the bytes, and judges them.
+/// Replays a recording `runs` times, verifies that the files are byte-identical, and checks the
+/// history.
 pub(super) fn play(
     folder: RunFolder,
     recording: &Recording,
@@ -152,7 +155,7 @@ pub(super) fn play(
     Ok(code)
 }
 
-/// A time of the report on the clock of the emulated machine.
+/// Converts a time from the report to the clock of the emulated machine.
 fn on_its_clock(folder: &RunFolder, at_ms: u64) -> Result<u64> {
     let path = folder.history();
     let file = File::open(&path).with_context(|| format!("cannot read {}", path.display()))?;
@@ -166,8 +169,8 @@ fn on_its_clock(folder: &RunFolder, at_ms: u64) -> Result<u64> {
     Ok(at_ms + origin_ns.context("the history's header has no start time")? / 1_000_000)
 }
 
-/// Records other futures of a recorded run from a moment on, and judges each. The exit code is that of
-/// the worst.
+/// Records and checks `count` alternative continuations of a recorded run from `at_ms`. Returns the
+/// exit code of the worst verdict.
 pub(super) fn branches(
     run: &RunFolder,
     recording: &Recording,
@@ -204,7 +207,7 @@ pub(super) fn branches(
     Ok(exit::of_verdict(worst, false))
 }
 
-/// Holds a recorded run at a moment for a debugger.
+/// Pauses a recorded run at `at_ms`, so that a debugger can attach on `port`.
 pub(super) fn hold(
     run: &RunFolder,
     recording: &Recording,
@@ -218,11 +221,11 @@ pub(super) fn hold(
     }
 }
 
-/// Last lines of a log that are printed.
+/// Number of lines printed from the end of each node's log.
 const LINES: usize = 5;
 
-/// Writes all files that the nodes had at a moment into the folder of the run, and prints them with the
-/// ends of their logs.
+/// Extracts the nodes' files as of `at_ms` into the run directory, and lists them with the end of
+/// each log.
 pub(super) fn show(run: &RunFolder, out: &Path, at_ms: u64) -> Result<u8> {
     let Some(recording) = Recording::of(run)? else {
         return Err(usage(
@@ -256,9 +259,9 @@ pub(super) fn show(run: &RunFolder, out: &Path, at_ms: u64) -> Result<u8> {
     Ok(exit::VALID)
 }
 
-/// Records a plan with one seed after another until a rule is broken: `wanted`, if the run that it
-/// comes from broke one. From the second try on, nodes stop for some milliseconds again and again,
-/// as many violations need an order of events that one processor seldom makes by itself.
+/// Records a plan with successive seeds until a run violates `target_rule`, or any rule if that is
+/// `None`. From the second attempt on, a node is repeatedly paused for a few milliseconds, since
+/// many violations need an interleaving that a single CPU rarely produces.
 pub(super) fn until_fail(wish: Wish<'_>, wanted: Option<&str>, most: u32) -> Result<u8> {
     let began = Instant::now();
     for number in 0..most {
@@ -293,7 +296,8 @@ pub(super) fn until_fail(wish: Wish<'_>, wanted: Option<&str>, most: u32) -> Res
     Ok(exit::UNKNOWN)
 }
 
-/// Short stops of one node during the whole storm; another node and another beat for each try.
+/// Returns a fault that repeatedly pauses one node during the whole fault phase. The node and the
+/// rhythm vary with `attempt`.
 fn stutter(plan: &Plan, number: u32) -> Result<Injection> {
     let mut nodes = node_names(plan.system.nodes());
     let place = number as usize % nodes.len();
@@ -312,7 +316,7 @@ fn stutter(plan: &Plan, number: u32) -> Result<Injection> {
         .context("cannot add the `stutter` fault (repeated short pauses) to the plan")
 }
 
-/// What `squall doctor` says of it.
+/// Describes for `squall doctor` whether exact replay is available.
 pub(super) fn ready() -> String {
     match exact::ready() {
         Ok(with) => format!("\nexact replay (`--exact`): available, with {with}\n"),

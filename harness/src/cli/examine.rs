@@ -1,4 +1,5 @@
-//! `squall doctor FILE`: examines the clients of a cluster file, and remembers which ones passed.
+//! Implements `squall doctor FILE`, which self-tests the clients of a cluster file and records
+//! which files passed.
 
 use std::fs;
 use std::io::Write;
@@ -18,7 +19,7 @@ use crate::run::examination::Found;
 use crate::systems::SystemPlan;
 use crate::systems::rhythm::Rhythm;
 
-/// The file of a results folder that lists what passed.
+/// File in the results directory that lists the hashes of the cluster files that passed.
 const PASSED: &str = ".examined";
 
 /// An examination is a run without faults and load.
@@ -28,16 +29,16 @@ struct Examination {
     run: RunArgs,
 }
 
-/// How long a restart and a failover may each take in a store that is not known to be slow.
+/// Default time allowed for a restart or a failover, unless the store is known to be slow.
 const WAIT_MS: u64 = 45_000;
 
-/// Examines a cluster file and prints what was found. `wait_ms` is `--wait`.
+/// Runs the client self-test of a cluster file and prints the results. `wait_ms` is `--wait`.
 pub(super) fn examine(file: &Path, wait_ms: Option<u64>, json: bool) -> Result<u8> {
     let words = ["run", "--faults=none", "--time=2s", "--seed=1", "--examine"];
     let file = file
         .to_str()
         .ok_or_else(|| exit::usage("the path of the cluster file is not valid UTF-8", ""))?;
-    // A name without a folder or an ending is a system.
+    // A name without a directory or an extension would be parsed as a built-in system.
     let file =
         if crate::options::plan::is_cluster_file(file) { file.into() } else { format!("./{file}") };
     let words = words.into_iter().chain([file.as_str()]);
@@ -86,7 +87,7 @@ pub(super) fn examine(file: &Path, wait_ms: Option<u64>, json: bool) -> Result<u
     Ok(exit::VALID)
 }
 
-/// Says once a run that nobody knows yet whether its clients tell the truth.
+/// Prints a reminder if the clients of the plan's cluster file have not passed the self-test.
 pub(super) fn say_unexamined(out: &Path, plan: &Plan) {
     let SystemPlan::ClusterFile(settings) = &plan.system else { return };
     let passed = fs::read_to_string(out.join(PASSED)).unwrap_or_default();
@@ -104,8 +105,8 @@ fn remember(out: &Path, plan: &Plan) -> std::io::Result<()> {
     writeln!(file, "{}", mark(plan))
 }
 
-/// A hash of the file's content and of the programs that it names. How long the store takes changes
-/// nothing about its clients, and the examination itself proposes it.
+/// Hashes the cluster file and the programs that it names. Restart and failover times are excluded,
+/// since they do not affect the clients and the self-test itself suggests them.
 fn mark(plan: &Plan) -> String {
     let SystemPlan::ClusterFile(settings) = &plan.system else { return String::new() };
     let mut cluster = settings.cluster.clone();
@@ -115,7 +116,7 @@ fn mark(plan: &Plan) -> String {
     Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The file to examine: the named one.
+/// Returns `file`, or a usage error if it does not exist.
 pub(super) fn named(file: &Path) -> Result<&Path> {
     if !file.exists() {
         let message = format!("{}: no such file", file.display());

@@ -1,5 +1,5 @@
-//! `squall export`: a saved history in the words of other checkers, or as bytes that are read at
-//! once.
+//! Implements `squall export`, which converts a saved history to EDN for other checkers, or to
+//! Squall's fast-loading binary format.
 
 use std::io::{BufWriter, ErrorKind, Write};
 use std::path::PathBuf;
@@ -52,7 +52,7 @@ enum Target {
     Sqh,
 }
 
-/// Writes the history to stdout.
+/// Writes the history to stdout in the requested format.
 pub(super) fn export(args: &ExportArgs) -> Result<u8> {
     let input = history_file::open(&args.input, &args.out)?;
     let reading = HistoryArgs { meaning: args.meaning.clone(), ..HistoryArgs::default() };
@@ -82,13 +82,13 @@ pub(super) fn export(args: &ExportArgs) -> Result<u8> {
         Target::Sqh => write_binary(&history, &mut out),
     };
     match written.and_then(|()| out.flush()) {
-        // A reader that has seen enough is content.
+        // A reader that closes the pipe early, such as `head`, is not an error.
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(exit::VALID),
         written => written.context("cannot write the history to stdout").map(|()| exit::VALID),
     }
 }
 
-/// The workload that is to be written. Readers of EDN have one model for a whole file.
+/// Selects the workload to export. EDN gets a single one, since its readers use one model per file.
 fn chosen(history: History, args: &ExportArgs) -> Result<History> {
     let parts = history.header.as_ref().and_then(parts).unwrap_or_default();
     let names: Vec<&str> = parts.iter().map(|part| part.workload.as_str()).collect();
@@ -113,8 +113,8 @@ fn chosen(history: History, args: &ExportArgs) -> Result<History> {
     Ok(History { marks: history.marks.clone(), ..part.of(&history) })
 }
 
-/// In EDN an operation on a key has a tuple as its value, and a transaction a list; which of them a
-/// reader takes them for, it decides for the whole history.
+/// Returns whether `history` has both transactions and single-key operations. EDN writes their
+/// values as lists and tuples, and a reader picks one interpretation for the whole history.
 fn mixes_transactions(history: &History) -> bool {
     let is_transaction = |operation: &Operation| history.function(operation) == "txn";
     let of_a_key = |operation: &Operation| operation.key.is_some() && !is_transaction(operation);

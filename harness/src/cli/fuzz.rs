@@ -1,4 +1,5 @@
-//! `squall fuzz` and `squall merge`: a night of runs, on one machine or on several.
+//! Implements `squall fuzz` and `squall merge`, which run a fuzzing campaign on one or several
+//! machines.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -101,8 +102,8 @@ pub(super) struct MergeArgs {
     out: Option<PathBuf>,
 }
 
-/// Plays a night. Alone it ends with the verdict; a part of several machines ends with 0 when it is
-/// complete, whatever was found.
+/// Runs a campaign and returns the exit code of its verdict. A shard returns 0 once it is complete,
+/// whatever it found.
 pub(super) fn fuzz(args: &FuzzArgs) -> Result<u8> {
     let seed = args.seed.map_or_else(draw_seed, Ok)?;
     stdout::note(&format!("seed {seed}"));
@@ -150,7 +151,7 @@ pub(super) fn fuzz(args: &FuzzArgs) -> Result<u8> {
     Ok(exit::of_verdict(played.judged.verdict, played.interrupted))
 }
 
-/// Judges the parts of several machines together.
+/// Combines the shards of a campaign into one verdict.
 pub(super) fn merge(args: &MergeArgs) -> Result<u8> {
     let (nights, lines) = fuzz::read_all(&args.folders)?;
     let judged = Judged::of(&nights, (lines.records.values(), lines.batches.values()), args.expect);
@@ -168,7 +169,8 @@ pub(super) fn merge(args: &MergeArgs) -> Result<u8> {
     Ok(exit::of_verdict(judged.verdict, false))
 }
 
-/// Says what a night is worth: to a person, into files, and to GitHub if it listens.
+/// Prints a campaign's result, writes the summary files to `out`, and reports to GitHub Actions if
+/// running there.
 fn tell(judged: &Judged, out: Option<&Path>) -> Result<()> {
     let markdown = report::markdown(judged);
     if let Some(out) = out {
@@ -213,7 +215,8 @@ fn parse_size(text: &str) -> Result<u64, String> {
     parse_bytes(text).unwrap_or_else(refusal)
 }
 
-/// The words for every run, the program under test among them. It must fit to all systems.
+/// Returns the extra arguments for every run, including the program under test, which must suit all
+/// systems.
 fn with(systems: &[String], args: &FuzzArgs) -> Result<Vec<String>> {
     let names_program = |word: &String| word.split('=').next() == Some("--program");
     let mut with = args.with.clone();
@@ -249,9 +252,10 @@ fn env(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// This machine's part: `2/8`, or what the scheduler says.
+/// Parses `--shard`, which is either like `2/8` or `auto` to read the scheduler's environment.
 fn share(text: &str, env: impl Fn(&str) -> Option<String>) -> Result<Share> {
-    // Name of the index, of the count, and what the first machine is called.
+    // For each scheduler: the index variable, the count variable and the index of the first
+    // machine.
     const SCHEDULERS: [(&str, &str, u32); 3] = [
         ("CI_NODE_INDEX", "CI_NODE_TOTAL", 1),
         ("JOB_COMPLETION_INDEX", "SQUALL_SHARDS", 0),
@@ -291,14 +295,14 @@ fn share(text: &str, env: impl Fn(&str) -> Option<String>) -> Result<Share> {
     ))
 }
 
-/// This task's part in an array of Slurm's, which may begin anywhere and go on in steps: `--array=1-7:2`
-/// has the tasks 1, 3, 5 and 7 (<https://slurm.schedmd.com/job_array.html>).
+/// Derives the shard from a Slurm job array, which may start anywhere and have a step:
+/// `--array=1-7:2` has the tasks 1, 3, 5 and 7 (<https://slurm.schedmd.com/job_array.html>).
 fn slurm_share(env: impl Fn(&str) -> Option<String>) -> Result<Share> {
     let number = |name: &str| env(&format!("SLURM_ARRAY_TASK_{name}"))?.parse::<u32>().ok();
     let part = || {
         let (task, of) = (number("ID")?, number("COUNT")?);
         let (first, step) = (number("MIN").unwrap_or(0), number("STEP").unwrap_or(1));
-        // Of a list such as `1,2,7` nobody can tell which part a task is.
+        // For a list such as `1,2,7`, a task's position cannot be derived from the environment.
         let is_range = match number("MAX") {
             Some(last) => last.checked_sub(first)?.checked_div(step)? == of.checked_sub(1)?,
             None => true,
@@ -366,7 +370,7 @@ mod tests {
             }
         }
         assert_eq!(of(9, [1, 9, 9, 1]), Ok((0, 1)));
-        // Every task of `--array=1,2,7`, and what Slurm never says.
+        // Every task of `--array=1,2,7`, and values that Slurm never sets.
         for (task, array) in [
             (1, [3, 1, 7, 1]),
             (2, [3, 1, 7, 1]),

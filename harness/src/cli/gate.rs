@@ -1,4 +1,4 @@
-//! `squall gate`: a file of checks that a version must pass before it ships.
+//! Implements `squall gate`, which runs the checks that a version must pass before it ships.
 
 use std::path::{Path, PathBuf};
 
@@ -40,13 +40,14 @@ pub(super) struct GateArgs {
     out: Option<PathBuf>,
 }
 
-/// Plays the checks: 1 if one failed, 2 if one says nothing, else 0.
+/// Runs the gate's checks. Returns 1 if any failed, 2 if any was inconclusive, and 0 otherwise.
 pub(super) fn gate(args: &GateArgs) -> Result<u8> {
     let named = args.file.display();
     let text = Gate::text(&args.file).map_err(|error| usage(format!("{named}: {error}"), ""))?;
     let mut gate = Gate::from_toml(&text)
         .map_err(|error| usage(format!("{named}: {error}"), "see docs/release.md"))?;
-    // A plan says itself what it tests, and another build which bugs it has.
+    // `--program` does not apply to saved plans, which name their system, or to other Squall
+    // builds.
     let is_drawn = |check: &&mut Check| check.plan.is_none() && check.squall.is_none();
     let mut drawn: Vec<&mut Check> = gate.checks.iter_mut().filter(is_drawn).collect();
     let runs: Vec<_> = drawn.iter().map(|check| check.words(1, Arm::New)).collect();
@@ -82,7 +83,8 @@ pub(super) fn gate(args: &GateArgs) -> Result<u8> {
     })
 }
 
-/// How long the checks are going to take. A run of another build counts with the default length.
+/// Describes the expected duration of all checks. Runs that only another build can plan count with
+/// the default duration.
 fn expected(gate: &Gate, seed: u64) -> String {
     let (mut n_runs, mut load_ms) = (0, 0);
     for check in &gate.checks {
@@ -98,12 +100,12 @@ fn expected(gate: &Gate, seed: u64) -> String {
     )
 }
 
-/// The field with the format of a check in `gate.json`.
+/// Name of the field that holds each check's format version in `gate.json`.
 const CHECK: &str = "squall_check";
 
-/// Writes the results in all their forms; `how` says what was checked.
+/// Writes the results to `out` in every output format. `subject` names what was checked.
 fn write_all(checks: &[Checked], out: &Path, how: &str) -> Result<()> {
-    // A list, as it always was: each check says by itself which format it has.
+    // The top level stays a list for compatibility, so each check carries its own format version.
     let checks_told: Vec<_> = checks.iter().map(|check| stored::fields(CHECK, check)).collect();
     let json = codec::pretty(&checks_told) + "\n";
     std::fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;

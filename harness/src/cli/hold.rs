@@ -1,12 +1,12 @@
-//! What a person reads while frozen nodes are held.
+//! Prints instructions for inspecting the nodes while they are held frozen.
 
 use crate::codec;
 use crate::report::stdout;
 use crate::run::freeze::Held;
 use crate::sandbox::pids;
 
-/// Prints how to enter each node; `held` is what the inside says, `below` the process that started
-/// the sandbox.
+/// Prints the command that enters each frozen node. `held` is JSON from the sandboxed process, and
+/// `sandbox_pid` is the process that started the sandbox.
 pub(super) fn print(held: &str, below: u32) {
     let Ok(held) = codec::from_json::<Held>(held) else { return };
     for line in lines(&held, |init_pid| pids::of_node(init_pid, below).map(way_in)) {
@@ -14,10 +14,12 @@ pub(super) fn print(held: &str, below: u32) {
     }
 }
 
-/// `nsenter` joins the namespaces of a node's pid 1, the only process there that is not frozen. It
-/// enters the user namespace first, in which whoever started the run has every right, root or not;
-/// `--preserve-credentials` keeps it from setting groups, which a namespace of an ordinary user's
-/// does not allow.
+/// Returns the `nsenter` command that joins the namespaces of a node's PID 1, its only unfrozen
+/// process.
+///
+/// `nsenter` enters the user namespace first, where the user who started the run has all
+/// capabilities, even without root. `--preserve-credentials` stops it from calling `setgroups`,
+/// which an unprivileged user namespace forbids.
 fn way_in(pid: u32) -> String {
     format!("nsenter -t {pid} {} sh", pids::nsenter_options(pid).join(" "))
 }

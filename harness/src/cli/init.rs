@@ -1,4 +1,4 @@
-//! `squall init`: a cluster file to begin with, and what it needs beside it.
+//! Implements `squall init`, which writes a starter cluster file and the files that it needs.
 
 mod of_image;
 
@@ -29,14 +29,14 @@ pub(super) struct InitArgs {
     out: PathBuf,
 }
 
-/// What to begin with.
+/// The starting point for a new cluster file: a template or a container image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Kind {
     Template(Template),
     Image(String),
 }
 
-/// Reads a template, or the name of an image.
+/// Parses a template name or an image name.
 #[derive(Clone)]
 struct KindParser;
 
@@ -52,7 +52,7 @@ impl TypedValueParser for KindParser {
         let template = EnumValueParser::<Template>::new().parse_ref(command, argument, word);
         match (template, word.to_str()) {
             (Ok(template), _) => Ok(Kind::Template(template)),
-            // A name of an engine has a tag, and a file an ending or a folder.
+            // An image name has a tag, and an image file has an extension or a directory.
             (Err(_), Some(word)) if word.contains([':', '.', '/']) || Path::new(word).exists() => {
                 Ok(Kind::Image(word.to_owned()))
             }
@@ -104,7 +104,7 @@ enum Template {
     Sh,
 }
 
-/// Name and text of a file.
+/// The name and contents of an embedded template file.
 type File = (&'static str, &'static str);
 
 macro_rules! file {
@@ -113,10 +113,10 @@ macro_rules! file {
     };
 }
 
-/// A store that keeps its promise.
+/// The example store without a bug.
 const STORE: File = file!("store.py");
 
-/// The file of NATS without its disclaimer, and with the faults that it disclaims.
+/// The NATS cluster file without its `disclaims` line, and with the disclaimed faults enabled.
 static NATS_POWER: LazyLock<String> = LazyLock::new(|| {
     let lines = file!("nats.toml").1.lines().filter(|line| !line.starts_with("disclaims"));
     let usual = "\n# NATS acknowledges a message before syncing it to disk, so this fault loses some \
@@ -124,7 +124,7 @@ static NATS_POWER: LazyLock<String> = LazyLock::new(|| {
     lines.flat_map(|line| [line, "\n"]).chain([usual]).collect()
 });
 
-/// The files of each template, the cluster file first.
+/// Returns the files of a template, with the cluster file first.
 fn files(template: Option<Template>) -> Vec<File> {
     match template {
         None => {
@@ -159,7 +159,7 @@ fn files(template: Option<Template>) -> Vec<File> {
     }
 }
 
-/// Writes the files, unless one of them is there already.
+/// Writes the starter files. Fails if one already exists with different contents.
 pub(super) fn init(args: &InitArgs) -> Result<u8> {
     let template = match &args.kind {
         Some(Kind::Image(image)) => {
@@ -174,7 +174,7 @@ pub(super) fn init(args: &InitArgs) -> Result<u8> {
 
 fn write_all(args: &InitArgs, template: Option<Template>, files: &[(&str, &str)]) -> Result<u8> {
     let path = |name: &str| args.out.join(name);
-    // A file that was written before, by another template, is as good as a new one.
+    // An identical file, perhaps from another template, is no conflict.
     let differs = |(name, text): &&(&str, &str)| {
         fs::read(path(name)).is_ok_and(|held| held != text.as_bytes())
     };

@@ -1,9 +1,9 @@
-//! ctrl-C while `squall check` judges: the first one ends the judging, so that what is known by
-//! then is printed; a second one ends the program, and so does one before or after the judging,
-//! when there is nothing to wait for.
+//! Handles Ctrl-C in `squall check`. The first signal during the check stops it, so that the
+//! partial result is printed. A second signal exits the program, as does one before or after the
+//! check.
 //!
-//! A thread waits for signals. It starts when the judge first asks for them, as most histories are
-//! judged before that.
+//! A thread waits for the signals. It only starts when the checker first polls for an interrupt,
+//! since most histories are checked before then.
 
 use std::process;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,7 +16,7 @@ use crate::exit;
 use crate::memory;
 use crate::supervise::Signals;
 
-/// What a person asked for by now.
+/// The flags shared between the checker and the signal thread.
 #[derive(Debug, Default)]
 struct State {
     judging: AtomicBool,
@@ -24,31 +24,31 @@ struct State {
 }
 
 impl State {
-    /// Takes one signal: whether it ends the program.
+    /// Records one signal, and returns whether the program must exit.
     fn take(&self) -> bool {
         !self.judging.load(Ordering::SeqCst) || self.asked.swap(true, Ordering::SeqCst)
     }
 }
 
-/// Heeds ctrl-C, and the signals by which a system ends programs.
+/// Handles Ctrl-C and termination signals during a check.
 pub(super) struct Interrupt {
     state: Arc<State>,
-    /// Until a thread waits for them.
+    /// The signal listener, until the signal thread takes it.
     signals: Mutex<Option<Signals>>,
     started: Once,
 }
 
 impl Interrupt {
-    /// Call it before the first thread starts.
+    /// Takes over signal handling. Call this before spawning any thread.
     pub(super) fn watch() -> Result<Interrupt> {
         let signals = Mutex::new(Some(Signals::take()?));
         Ok(Interrupt { state: Arc::default(), signals, started: Once::new() })
     }
 
-    /// Waits for signals from now on.
+    /// Starts the signal thread and the memory watchdog, unless they are already running.
     pub(super) fn start(&self) {
         self.started.call_once(|| {
-            // A search may take much memory for a short history.
+            // Even a short history can make the search use a lot of memory.
             memory::watch_limit();
             let signals = self.signals.lock().unwrap_or_else(PoisonError::into_inner).take();
             let Some(signals) = signals else { return };
@@ -66,7 +66,8 @@ impl Interrupt {
         });
     }
 
-    /// Does what can be ended early, which asks [`Interrupt::asked`] from time to time.
+    /// Runs `check`, which a first signal stops early. It must poll
+    /// [`InterruptHandler::poll_stop`].
     pub(super) fn during<R>(&self, judge: impl FnOnce() -> R) -> R {
         self.state.judging.store(true, Ordering::SeqCst);
         let judged = judge();
@@ -74,13 +75,13 @@ impl Interrupt {
         judged
     }
 
-    /// Whether somebody wants to see what is known.
+    /// Returns whether the user asked to stop the check. Starts the signal thread on first use.
     pub(super) fn asked(&self) -> bool {
         self.start();
         self.was_asked()
     }
 
-    /// The same once nothing is judged any more.
+    /// Returns whether the user asked to stop the check, without starting the signal thread.
     pub(super) fn was_asked(&self) -> bool {
         self.state.asked.load(Ordering::Relaxed)
     }
@@ -90,7 +91,7 @@ impl Interrupt {
 mod tests {
     use super::*;
 
-    /// Without signals.
+    /// Creates a handler that receives no real signals.
     fn interrupt() -> Interrupt {
         Interrupt { state: Arc::default(), signals: Mutex::default(), started: Once::new() }
     }

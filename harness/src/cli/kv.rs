@@ -1,4 +1,4 @@
-//! `squall kv`: a person talks to a node.
+//! Implements `squall kv`, which sends a single request to a node of a built-in store.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
@@ -60,7 +60,8 @@ struct Whom {
     timeout_ms: u64,
 }
 
-/// Asks, prints the answer. A definite failure is exit code 1, an unknown outcome 2.
+/// Sends the request and prints the response. Returns 1 if it failed, or 2 if its outcome is
+/// unknown.
 pub(super) fn talk(args: &KvArgs) -> Result<u8> {
     let (request, whom) = match &args.question {
         Question::Get { key, whom } => (Request::Get { key }, whom),
@@ -109,7 +110,7 @@ pub(super) fn talk(args: &KvArgs) -> Result<u8> {
     Ok(exit::VALID)
 }
 
-/// A value that others stand beside: only its version tells them apart.
+/// Prints one of several concurrent values, with the version that distinguishes it.
 fn print_sibling(sibling: &Sibling) {
     let Sibling { value, version } = sibling;
     match value {

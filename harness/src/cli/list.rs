@@ -1,4 +1,5 @@
-//! `squall list`: the registries, printed.
+//! Implements `squall list`, which prints the available systems, workloads, faults and planted
+//! bugs.
 
 mod needs;
 
@@ -31,7 +32,7 @@ enum What {
     Bugs,
 }
 
-/// Prints the registry.
+/// Prints the list that `args` selects.
 pub(super) fn list(args: &ListArgs) -> anyhow::Result<u8> {
     let text = match args.what {
         What::Systems => systems(),

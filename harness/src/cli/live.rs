@@ -1,5 +1,5 @@
-//! `squall run FILE --live`: a run against a cluster that runs already. The work is done by a process of
-//! its own; this one waits for it, and sees to it that no fault stays open.
+//! Implements `squall run FILE --live`, which tests an already running cluster. A worker process
+//! executes the run, while this process supervises it and heals any fault that it leaves active.
 
 use std::io::Write;
 use std::path::Path;
@@ -17,8 +17,7 @@ use crate::run::live::{cluster_file, described};
 use crate::run::record::seal;
 use crate::supervise::{Signals, spawn_unblocked};
 
-/// Refuses a run that would write to somebody's cluster without a word, and the word where there is
-/// no such cluster.
+/// Validates `--live`: an already running cluster requires the flag, and other systems reject it.
 pub(super) fn check(plan: &Plan, live: bool) -> Result<()> {
     let settings = plan.system.settings();
     match (settings.is_elsewhere(), live) {
@@ -63,7 +62,7 @@ fn check_rate(plan: &Plan) -> Result<()> {
     }
 }
 
-/// Such a run, up to its record.
+/// Executes a run against a live cluster and records its history, without checking it.
 pub(super) fn record(plan: &Plan, out: &Path) -> Result<RunFolder> {
     let settings = cluster_file(&plan.system)?;
     let nodes = &settings.cluster.nodes;
@@ -83,11 +82,11 @@ pub(super) fn record(plan: &Plan, out: &Path) -> Result<RunFolder> {
     std::fs::write(folder.plan(), plan.to_json()).context("cannot write the plan")?;
     let (mut child, mut lifeline) = start(&["__live".as_ref(), root.as_ref()])?;
     let ended = signals.wait_for(&mut child, |_| {
-        // A broken pipe means that it is ending by itself.
+        // A broken pipe means that the worker is already exiting.
         let _ = lifeline.write_all(b"stop\n");
     })?;
     drop(lifeline);
-    // Who was killed, or could not end a fault, has left it open.
+    // A worker that was killed, or failed to heal a fault, has left the fault active.
     if let Some(left) = Ledger::of(nodes)?.left() {
         stdout::note(&format!("{}; healing it now", said_of(&left)));
         if let Err(error) = end(&signals, nodes) {
@@ -103,7 +102,7 @@ pub(super) fn record(plan: &Plan, out: &Path) -> Result<RunFolder> {
     Ok(folder)
 }
 
-/// `a run left failover of db1:5432 open`
+/// Describes the faults that an earlier run left active.
 fn said_of(left: &OpenFaults) -> String {
     let name = left.run.file_name().unwrap_or_default().to_string_lossy();
     let faults = left.open.iter().map(|fault| match cluster_file(&left.system) {
@@ -114,12 +113,12 @@ fn said_of(left: &OpenFaults) -> String {
     format!("the run {name} left faults active: {}", faults.join(", "))
 }
 
-/// Ends what is open.
+/// Heals the faults that are still active on the cluster with these nodes.
 fn end(signals: &Signals, nodes: &[String]) -> Result<()> {
     let mut words: Vec<&std::ffi::OsStr> = vec!["__live".as_ref(), "--end".as_ref()];
     words.extend(nodes.iter().map(std::ffi::OsStr::new));
     let (mut child, _lifeline) = start(&words)?;
-    // Whoever is impatient leaves it open, which stays known.
+    // If the user aborts the healing, the faults stay in the ledger for the next run.
     let ended = signals.wait_for(&mut child, |_| {})?;
     if !ended.status.success() {
         return Err(usage(
@@ -131,7 +130,8 @@ fn end(signals: &Signals, nodes: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Starts this program for one part of the work. ctrl-C reaches only us, and the work ends in order.
+/// Spawns this binary as a worker in its own process group, so that Ctrl-C reaches only the
+/// supervisor, which then stops the worker gracefully.
 fn start(words: &[&std::ffi::OsStr]) -> Result<(Child, std::process::ChildStdin)> {
     use std::os::unix::process::CommandExt;
     let mut command = Command::new("/proc/self/exe");

@@ -1,4 +1,5 @@
-//! `squall maelstrom`: runs a node of the Maelstrom exercises within a cluster file, or asks one.
+//! Implements `squall maelstrom`, the adapter with which a cluster file runs or queries a node
+//! written for Jepsen's Maelstrom.
 
 use anyhow::Result;
 
@@ -35,7 +36,7 @@ pub(super) struct MaelstromArgs {
     program: Vec<String>,
 }
 
-/// Runs until the node ends, or until there is nothing more to ask.
+/// Runs the node adapter until the node exits or, with `--client`, the client until its input ends.
 pub(super) fn maelstrom(args: &MaelstromArgs) -> Result<u8> {
     if args.client {
         client::run(args.port, args.set, stdout::print)?;

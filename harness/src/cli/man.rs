@@ -1,4 +1,4 @@
-//! `squall man`: man pages generated from the help.
+//! Implements `squall man`, which generates man pages from the command-line help.
 
 use std::path::Path;
 use std::{fs, io};

@@ -1,4 +1,4 @@
-//! The last lines of `squall run --runs N`: how many runs ended how, and where to look.
+//! Tallies the verdicts of `squall run --runs N` and renders the final summary.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -10,19 +10,19 @@ use crate::report::words::confidence_interval;
 use crate::results::LATEST;
 use crate::statistics::wilson;
 
-/// Runs that are named one by one.
+/// Maximum number of runs listed individually in the summary.
 const NAMED_MAX: usize = 10;
 
-/// What became of the runs so far.
+/// The verdicts of the runs finished so far.
 #[derive(Debug, Default)]
 pub(super) struct Runs {
     counts: BTreeMap<Verdict, usize>,
-    /// Those that were not valid: verdict, seed, folder.
+    /// Verdict, seed and directory of each run that was not valid.
     others: Vec<(Verdict, u64, Option<PathBuf>)>,
 }
 
 impl Runs {
-    /// Takes the run that just ended.
+    /// Records the verdict of the latest run in `out`.
     pub(super) fn take(&mut self, verdict: Verdict, seed: u64, out: &Path) {
         *self.counts.entry(verdict).or_default() += 1;
         if verdict != Verdict::Valid {
@@ -31,7 +31,7 @@ impl Runs {
         }
     }
 
-    /// The verdict over all of them.
+    /// Returns the combined verdict of all runs.
     pub(super) fn worst(&self) -> Verdict {
         Verdict::merge(self.counts.keys().copied())
     }
@@ -40,7 +40,7 @@ impl Runs {
         self.counts.get(&verdict).map_or(0, |count| u32::try_from(*count).unwrap_or(u32::MAX))
     }
 
-    /// How often a violation came in the runs that proved something.
+    /// Describes the violation rate among the conclusive runs.
     pub(super) fn rate(&self) -> String {
         let hits = self.count(Verdict::Invalid);
         let decided = hits + self.count(Verdict::Valid);
@@ -48,7 +48,7 @@ impl Runs {
         format!("violations in {hits} of {decided} conclusive runs ({interval})\n")
     }
 
-    /// One line for the verdict, one for the counts, and one for each run that needs a look.
+    /// Renders the overall verdict, the count of each verdict, and the runs that were not valid.
     pub(super) fn summary(&self) -> String {
         let total: usize = self.counts.values().sum();
         let found = match self.count(Verdict::Invalid) {

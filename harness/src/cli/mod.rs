@@ -1,7 +1,7 @@
-//! The command line: what can be typed, and which exit code it ends with.
+//! Parses the command line, dispatches to the subcommands and maps their results to exit codes.
 //!
-//! Exit codes are those of docs/verdicts.md; a wrong command line is 254, never clap's
-//! own 2, which means `unknown` here.
+//! The exit codes are listed in docs/verdicts.md. A usage error exits with 254 instead of clap's
+//! default of 2, which means `unknown` in Squall.
 
 mod bisect;
 mod check;
@@ -249,7 +249,7 @@ struct DoctorArgs {
     of_run: bool,
 }
 
-/// Parses the command line, does what it says and returns the exit code.
+/// Parses the command line, runs the subcommand and returns the exit code.
 pub fn main() -> ExitCode {
     let words: Vec<std::ffi::OsString> = std::env::args_os().collect();
     if let Some(args) = check::CheckArgs::without_options(&words) {
@@ -261,7 +261,7 @@ pub fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(error) => {
             let code = if error.use_stderr() { exit::USAGE } else { exit::VALID };
-            // Nothing sensible is left to do if even the error cannot be printed.
+            // If even the error cannot be printed, there is nothing left to do.
             let _ = match short_help::requested(&error, &words) {
                 Some(mut command) => command.print_help(),
                 None => slips::helped(error, &words).print(),
@@ -277,7 +277,7 @@ pub fn main() -> ExitCode {
     execute(|| dispatch(cli.verb))
 }
 
-/// Runs a command, and prints its error if it has one.
+/// Runs a subcommand, prints its error if it fails, and converts the result to an exit code.
 fn execute(command: impl FnOnce() -> anyhow::Result<u8> + std::panic::UnwindSafe) -> ExitCode {
     ExitCode::from(match std::panic::catch_unwind(command) {
         Ok(Ok(code)) => code,
@@ -285,7 +285,7 @@ fn execute(command: impl FnOnce() -> anyhow::Result<u8> + std::panic::UnwindSafe
             stdout::error(&error);
             exit::of_error(&error)
         }
-        Err(_) => exit::HARNESS_ERROR, // the panic hook has said where
+        Err(_) => exit::HARNESS_ERROR, // The panic hook has already printed the location.
     })
 }
 
@@ -344,7 +344,7 @@ fn dispatch(verb: Verb) -> anyhow::Result<u8> {
     }
 }
 
-/// Exit code of a link in the sandbox's chain: it mirrors what stands below it.
+/// Forwards the exit code of the next process in the sandbox's process chain.
 fn hidden(code: anyhow::Result<i32>) -> anyhow::Result<u8> {
     Ok(u8::try_from(code?).unwrap_or(exit::HARNESS_ERROR))
 }
@@ -363,8 +363,8 @@ fn doctor(args: &DoctorArgs) -> anyhow::Result<u8> {
     if let Some(file) = &args.file {
         return examine::examine(examine::named(file)?, args.wait, args.json);
     }
-    // The one thing that a run may leave on the host, when whoever was to remove it was killed as
-    // well.
+    // Cgroups are the only thing that a run can leave on the host, if its cleanup process is killed
+    // too.
     let leftovers = squall_nemeses::limits::Groups::remove_leftovers()?;
     let report = doctor::examine(&doctor::Options::default());
     if args.json {
@@ -383,14 +383,15 @@ fn doctor(args: &DoctorArgs) -> anyhow::Result<u8> {
     Ok(report.exit_code())
 }
 
-/// The work of a burner: its one line says how much time it got.
+/// Burns CPU time inside the given cgroups, and prints how many microseconds it got.
 fn burn(doors: &[PathBuf]) -> anyhow::Result<u8> {
     let got_us = groups::burn(doors)?;
     stdout::print(&format!("{got_us}\n"));
     Ok(exit::VALID)
 }
 
-/// The child's side of a probe: one line of JSON, before any thread starts.
+/// Runs a `squall doctor` probe in this child process, before any thread starts, and prints the
+/// result as a JSON line.
 fn probe(name: &str) -> anyhow::Result<u8> {
     let outcome = doctor::run_probe(name);
     stdout::print(&format!("{}\n", codec::json(&outcome)));

@@ -1,9 +1,9 @@
-//! Which network a run has on this machine: the one that is asked for, else the first that can do
-//! what the plan wants.
+//! Selects a run's network back end: the one requested, or else the first that supports the plan's
+//! faults on this machine.
 //!
-//! The kernel's comes first, with netem or what else the kernel itself can do; then the switch;
-//! then the kernel's with packets queued to Squall (NFQUEUE). What was chosen is written into the
-//! run's plan, so that a replay is on the same network or says why not.
+//! The order of preference is the kernel network with in-kernel features such as netem, then the
+//! switch, then the kernel network with packets queued to Squall (NFQUEUE). The choice is stored in
+//! the plan, so that a replay uses the same back end or explains why it cannot.
 
 use std::collections::BTreeMap;
 
@@ -16,21 +16,21 @@ use crate::exit::usage;
 use crate::plan::{Plan, only_cuts};
 use crate::report::stdout;
 
-/// What this machine can do. Asked only if the answer matters.
+/// Probes of the machine's networking support, evaluated only when the result matters.
 struct Machine<A, S> {
-    /// What the kernel's network can do to links.
+    /// Returns the link faults that the kernel network supports.
     abilities: A,
-    /// Whether there can be a switch.
+    /// Checks that the switch is available.
     switch: S,
 }
 
-/// What was decided.
+/// The selected network back end, and the faults that it does not support.
 #[derive(Debug, PartialEq, Eq)]
 struct Chosen {
     kind: NetworkKind,
-    /// What makes links bad, if that is the kernel's network.
+    /// Link-shaping features in use, if the back end is the kernel network.
     abilities: Option<Abilities>,
-    /// Kinds of faults that it cannot do, and why.
+    /// Unsupported fault kinds, each with the reason.
     left_out: BTreeMap<String, String>,
 }
 
@@ -44,10 +44,10 @@ impl Chosen {
     }
 }
 
-/// Settles the network of a plan, and returns the kinds of faults that it cannot do here.
+/// Selects the plan's network back end, and returns the unsupported fault kinds with the reasons.
 ///
 /// # Errors
-/// If this machine, or its user, can have no such network, or none that can do any of the plan's
+/// Fails if the required back end is unavailable to this user, or supports none of the plan's
 /// faults.
 pub(super) fn settle(plan: &mut Plan) -> Result<BTreeMap<String, String>> {
     let machine = Machine {
@@ -59,8 +59,8 @@ pub(super) fn settle(plan: &mut Plan) -> Result<BTreeMap<String, String>> {
     let Some(Chosen { kind, abilities, left_out }) = chosen else {
         return Ok(BTreeMap::new());
     };
-    // With domains the kernel's network takes no plan that has faults of links, left out or not: it
-    // is found again by what is left.
+    // With failure domains, the kernel network rejects any plan with link faults, even omitted
+    // ones. So leave it unset; it is inferred again from the remaining faults.
     if plan.topology.is_none() || kind == NetworkKind::Switch {
         plan.network = Some(kind);
     }
@@ -68,7 +68,7 @@ pub(super) fn settle(plan: &mut Plan) -> Result<BTreeMap<String, String>> {
     Ok(left_out)
 }
 
-/// Decides; `None` if there is nothing to be decided: nothing of the plan needs more than cuts.
+/// Chooses a back end, or returns `None` if the plan needs only link cuts and the default suffices.
 fn choose<A, S>(plan: &Plan, machine: Machine<A, S>) -> Result<Option<Chosen>, String>
 where
     A: FnOnce() -> Result<Abilities, String>,
@@ -103,7 +103,7 @@ where
     }
 }
 
-/// What the switch needs and does not have, and what to type.
+/// Explains why the switch is unavailable, with the command that fixes it if one is known.
 fn no_switch(error: &squall_nemeses::Error) -> String {
     match doctor::command_for(doctor::Feature::Tun, &doctor::Options::default()) {
         Some(command) => {
@@ -113,8 +113,8 @@ fn no_switch(error: &squall_nemeses::Error) -> String {
     }
 }
 
-/// The kernel's network, with what it can do of the plan's faults; not, if that is nothing of all
-/// that is asked for. `no_switch` says how to get the switch, which can do them all.
+/// Selects the kernel network and omits the faults that it does not support. Fails if none remain.
+/// `no_switch` explains how to enable the switch, which supports all faults.
 fn by_kernel(
     plan: &Plan,
     abilities: Result<Abilities, String>,
@@ -158,7 +158,7 @@ fn say(abilities: &Abilities) -> String {
 mod tests {
     use super::*;
 
-    /// A plan whose only faults are of one kind.
+    /// Builds a plan with faults of a single kind.
     fn plan(kind: &str, network: Option<NetworkKind>) -> Plan {
         let mut plan = crate::plan::tests::plan_of(&[kind]);
         plan.network = network;
@@ -173,7 +173,7 @@ mod tests {
         Abilities { no_netem: Some("none".into()), ..Abilities::of(Shaping::Emulated) }
     }
 
-    /// On a machine with these abilities and this switch.
+    /// Asserts which back end is chosen on a machine with the given probe results.
     fn check(
         plan: &Plan,
         abilities: Result<Abilities, &str>,

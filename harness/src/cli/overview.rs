@@ -1,11 +1,11 @@
-//! The commands in `squall --help`, by what they are for.
+//! Groups the subcommands by purpose in the output of `squall --help`.
 
 use std::fmt::Write;
 
 use clap::Command;
 use clap::builder::Styles;
 
-/// Headings, and the commands below each.
+/// Each heading, with the subcommands listed under it.
 const GROUPS: &[(&str, &[&str])] = &[
     ("Test a database", &["run", "init", "demo", "doctor", "list", "plan"]),
     ("Check and inspect results", &["check", "report", "show", "serve", "export"]),
@@ -15,7 +15,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Other commands", &["maelstrom", "completions", "man"]),
 ];
 
-/// The program with its commands in groups.
+/// Sets a help template that lists the subcommands under the headings of [`GROUPS`].
 pub(super) fn grouped(program: Command) -> Command {
     let styles = Styles::styled();
     let (header, literal) = (styles.get_header(), styles.get_literal());

@@ -1,4 +1,4 @@
-//! `squall pack`: a run as one file, for another machine.
+//! Implements `squall pack`, which archives a run in one file for replay on another machine.
 
 use std::path::PathBuf;
 
@@ -27,7 +27,7 @@ pub(super) struct PackArgs {
     out: PathBuf,
 }
 
-/// Packs everything but the nodes' data and captured packets.
+/// Archives a run directory, except for the nodes' data and the packet captures.
 pub(super) fn pack(args: &PackArgs) -> Result<u8> {
     let input = history_file::open(&args.run, &args.out)?;
     let Input::Folder(folder) = &input else {

@@ -1,4 +1,4 @@
-//! `report.html`: written after every judgement, and again by `squall report`.
+//! Writes `report.html` after every check, and implements `squall report`, which regenerates it.
 
 use std::path::{Path, PathBuf};
 
@@ -29,7 +29,7 @@ pub(super) struct ReportArgs {
     out: PathBuf,
 }
 
-/// Judges a run again, for its page alone, or follows the failures of many nights.
+/// Rechecks a run to regenerate its HTML report, or reports the failure trends of many campaigns.
 pub(super) fn report(args: &ReportArgs) -> Result<u8> {
     let is_run = RunFolder::at(&args.run).history().exists();
     if args.run.is_dir() && !is_run && of_nights(&args.run)? {
@@ -49,7 +49,8 @@ pub(super) fn report(args: &ReportArgs) -> Result<u8> {
     Ok(exit::VALID)
 }
 
-/// Says which failures are new, which go on, and which are gone; whether there are nights.
+/// Prints and saves the failure trends of the campaigns in `root`. Returns `false` if there are
+/// none.
 fn of_nights(root: &Path) -> Result<bool> {
     let Some(shelf) = Shelf::open(root)? else { return Ok(false) };
     let history = nights::History::of(&shelf.nights);
@@ -66,8 +67,8 @@ fn of_nights(root: &Path) -> Result<bool> {
     Ok(true)
 }
 
-/// Writes the page into the run's folder and to where the user wants it; returns the line with the
-/// link, or nothing if there is no page.
+/// Writes the HTML report to the run directory and to `output`, where given. Returns the line that
+/// links to it, or an empty string if nothing was written.
 pub(super) fn store(
     report: &Report,
     history: &History,
@@ -103,7 +104,7 @@ fn write(path: &Path, page: &Page) -> Result<()> {
     })
 }
 
-/// The last line on the terminal.
+/// Formats the final line of output, which links to the report.
 fn link(path: &Path) -> String {
     let part =
         if path.extension().is_some_and(|extension| extension == "html") { "#why" } else { "" };

@@ -1,4 +1,4 @@
-//! `squall plan`: what a run would do.
+//! Implements `squall plan`, which prints the plan of a run without executing it.
 
 use anyhow::Result;
 

@@ -1,8 +1,8 @@
-//! `squall check --proof` and `--verify`: the judge's word on every object as a file, and its
-//! replay without the judge.
+//! Implements `squall check --proof`, which writes a certificate of each object's verdict, and
+//! `--verify`, which replays the certificate independently of the checker.
 //!
-//! The file is JSON lines: a header that names the history by length and checksum and says by which
-//! model it was judged, then one object per line. The verifier knows nothing of how a line was
+//! A proof file is JSON lines: a header that identifies the history by length and checksum and
+//! names the model, then one line per object. The verifier does not depend on how a proof was
 //! found; see `checker/src/linearizability/replay.rs`.
 
 use std::fs::File;
@@ -30,41 +30,41 @@ use crate::plan::PROMISES;
 use crate::report::stdout;
 use crate::report::words::{plural, shown};
 
-/// Version of the file's format.
+/// Format version of proof files.
 const FORMAT: u32 = 1;
 
-/// What stands for the model in proofs of isolation levels.
+/// Model name that marks a proof of isolation levels.
 const ISOLATION: &str = "isolation";
 
-/// What stands for the model in the proof of several workloads, each of which is one line.
+/// Model name that marks a proof of several workloads, with one line for each.
 const WORKLOADS: &str = "workloads";
 
-/// Bytes read at once.
+/// Size of the buffer for reading files.
 const READ_BYTES: usize = 1 << 20;
 
-/// The first line of a proof.
+/// The first line of a proof file.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Header {
     squall_proof: u32,
     history: HistoryName,
-    /// The model by which it was judged.
+    /// Name of the model that the history was checked against.
     model: String,
-    /// How many objects follow, one per line.
+    /// Number of lines that follow, one per object.
     n_objects: usize,
-    /// Of isolation levels: the model that was named. It says what increments return, or which
-    /// level counts.
+    /// For isolation proofs, the model that the user named. It determines what increments return,
+    /// or which level is required.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     named: Option<String>,
 }
 
-/// What tells one history from another: not a secret, a safeguard against mistaking files.
+/// Identifies the history that a proof belongs to. Guards against mix-ups, not against forgery.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct HistoryName {
-    /// Length of the file.
+    /// Size of the history file.
     bytes: u64,
-    /// FNV-1a of the file, 64 bits, as 16 hexadecimal digits.
+    /// The file's 64-bit FNV-1a hash, as 16 hexadecimal digits.
     fnv1a64: String,
-    /// How many operations it was read as.
+    /// Number of operations parsed from the file.
     operations: usize,
 }
 
@@ -92,21 +92,21 @@ impl HistoryName {
     }
 }
 
-/// What proves the verdict of one workload.
+/// The proof of one workload's verdict.
 #[derive(Debug, Serialize, Deserialize)]
 struct Section {
-    /// The model by which it was judged.
+    /// Name of the model that the workload was checked against.
     model: String,
-    /// As in the [`Header`].
+    /// The model that the user named, as in [`ProofHeader`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     named: Option<String>,
-    /// One for each object or level.
+    /// One proof per object or isolation level.
     proofs: Vec<Box<RawValue>>,
 }
 
 impl Section {
-    /// What proves the verdict of every object of a judged history. A model that needs no order has
-    /// no proofs.
+    /// Builds the proofs for every object of a checked history. Invariant models, which do not
+    /// order operations, have no proofs.
     fn of(history: &History, judgement: &Judgement, judging: &Judging<'_>) -> Section {
         if let Some(levels) = &judgement.levels {
             let named = judging.model.map(|model| model.name().to_owned());
@@ -122,8 +122,9 @@ impl Section {
         let history = returned.as_ref().unwrap_or(history);
         let of_objects = |objects: &[_]| ObjectProof::of_all(history, model, objects, options);
         let mut proofs = of_objects(&examination.objects);
-        // The answer may be that of another reading, with the same verdict: a register that began with
-        // what was read first, say. A proof is about the history as it is read again.
+        // The result may come from another interpretation with the same verdict, such as a register
+        // whose initial value is the first value read. The proof must fit the history as it is
+        // reread.
         if replay(history, model, &proofs).is_err() {
             let judging = Judging { model: Some(model), options: *options };
             proofs =
@@ -138,8 +139,8 @@ fn raw(proofs: &[impl Serialize]) -> Vec<Box<RawValue>> {
     proofs.iter().map(raw).collect()
 }
 
-/// The workloads of which a store promises something, if a history has several and each of its
-/// operations belongs to one.
+/// Splits a multi-workload history into the workloads for which the store declares a guarantee.
+/// Returns `None` unless every operation belongs to a workload.
 fn workloads(history: &History) -> Option<Vec<(String, History)>> {
     let parts = parts(history.header.as_ref()?).filter(|parts| cover(parts, history))?;
     let promised = parts.into_iter().filter(|part| !part.unpromised);
@@ -147,7 +148,7 @@ fn workloads(history: &History) -> Option<Vec<(String, History)>> {
     Some(all.filter(|(_, own)| !own.operations.is_empty()).collect())
 }
 
-/// Writes what proves the verdict of every object of a judged history.
+/// Writes a proof of every object's verdict in a checked history to `path`.
 pub(super) fn store(
     path: &Path,
     history_path: &Path,
@@ -183,7 +184,8 @@ fn is_counter(model: &ModelChoice) -> bool {
     matches!(model, ModelChoice::Counter | ModelChoice::PlainCounter)
 }
 
-/// The history that a model judges, if its elements are what the additions returned.
+/// Returns the history as the checker sees it if its elements are the values that additions
+/// returned, or `None` if it is checked unchanged.
 fn as_judged(history: &History, model: ModelChoice) -> Option<History> {
     let may_be = !is_counter(&model) && ModelChoice::declared(history).is_none();
     may_be.then(|| with_returned_elements(history)).flatten()
@@ -204,7 +206,7 @@ fn line(out: &mut impl Write, value: &impl Serialize) -> std::io::Result<()> {
     writeln!(out, "{}", codec::json(value))
 }
 
-/// Replays a proof of a history, says what it proves, and returns the exit code.
+/// Replays a proof against its history, prints the proven verdict and returns the exit code.
 pub(super) fn verify(
     path: &Path,
     history_path: &Path,
@@ -258,7 +260,8 @@ pub(super) fn verify(
     Ok(code)
 }
 
-/// Replays the proofs of several workloads, one a line. Each is held to the level that it promises.
+/// Replays the proofs of several workloads, one per line, each against its declared isolation
+/// level.
 fn replay_workloads(
     path: &Path,
     history: &History,
@@ -279,7 +282,7 @@ fn replay_workloads(
     for (number, ((name, own), section)) in (2..).zip(workloads.iter().zip(sections)) {
         let declared = ModelChoice::declared(own).filter(|model| model.name() == section.model);
         let (verdict, said) = match declared.filter(|model| model.is_invariant()) {
-            // Such a rule needs no search, so it is asked again.
+            // An invariant needs no search, so it is simply checked again.
             Some(model) => {
                 let judged = judge_with(own, Traces::Missing, &Judging::default());
                 let verdict = worst(judged.examination.objects.iter().map(|it| it.verdict()));
@@ -299,7 +302,8 @@ fn replay_workloads(
     Ok((worst(verdicts.into_iter()), what))
 }
 
-/// Valid only if there are verdicts, and each of them is.
+/// Returns invalid if any verdict is invalid, valid if there are verdicts and all are valid, and
+/// otherwise unknown.
 fn worst(verdicts: impl Iterator<Item = Verdict>) -> Verdict {
     let verdicts: Vec<Verdict> = verdicts.collect();
     if verdicts.contains(&Verdict::Invalid) {
@@ -309,7 +313,7 @@ fn worst(verdicts: impl Iterator<Item = Verdict>) -> Verdict {
     if is_valid { Verdict::Valid } else { Verdict::Unknown }
 }
 
-/// Replays the proofs of one workload, by the model that they name.
+/// Replays the proofs of one workload against the model that they name.
 fn replay_one(
     path: &Path,
     (history, begins_empty): (&History, bool),
@@ -365,7 +369,7 @@ fn replay_one(
     Ok((verdict, shown(&what).to_string()))
 }
 
-/// Replays the proofs of isolation levels.
+/// Replays proofs of isolation levels, and derives the verdict for the required `level`.
 fn replay_levels(
     path: &Path,
     all: &Transactions,
@@ -403,7 +407,7 @@ fn replay_levels(
     ))
 }
 
-/// The lines after the header as proofs.
+/// Parses the lines after the header as proofs.
 fn parsed<T: for<'de> Deserialize<'de>>(path: &Path, lines: &[(u64, String)]) -> Result<Vec<T>> {
     let parsed = lines.iter().map(|(number, line)| {
         codec::from_json(line).map_err(|error| {
@@ -422,7 +426,7 @@ fn wrong(path: &Path, line: u64, what: &str) -> anyhow::Error {
     )
 }
 
-/// Longest line of a proof: the order of some 25 million operations on one key.
+/// Maximum length of a proof line, enough to order about 25 million operations on one key.
 const LINE_BYTES_MAX: u64 = 256 << 20;
 
 fn read(path: &Path) -> Result<(Header, Vec<(u64, String)>)> {

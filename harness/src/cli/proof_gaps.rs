@@ -1,4 +1,4 @@
-//! What a history holds that no proof covers, so that `--verify` leaves its verdict open.
+//! Finds the parts of a history that no proof covers, for which `--verify` must report `unknown`.
 
 use squall_checker::formats::Interpretations;
 use squall_checker::history::History;
@@ -11,7 +11,7 @@ use squall_checker::verdict::Verdict;
 
 use crate::report::words::{plural, shown};
 
-/// One sentence for each thing that stays open although the proof's orders are valid.
+/// Describes each part of the history that stays unverified even if the proof's orders are valid.
 pub(super) fn gaps(
     all: &Interpretations,
     model: Option<ModelChoice>,
@@ -23,7 +23,8 @@ pub(super) fn gaps(
     gaps.into_iter().flatten().chain(unpromised_workloads(history)).collect()
 }
 
-/// What a proof of isolation levels does not cover: compare-and-sets that make no whole transaction.
+/// Describes the compare-and-sets that an isolation proof misses because they form no complete
+/// transaction.
 pub(super) fn left_out_of_transactions(history: &History, begins_empty: bool) -> Option<String> {
     history.operations.iter().find(|operation| operation.f == Function::Cas)?;
     let read = of_operations(history, begins_empty).ok()?;
@@ -58,7 +59,7 @@ fn unpromised_workloads(history: &History) -> impl Iterator<Item = String> {
     })
 }
 
-/// A proof is about the likeliest reading of a file. The others have none, so they are judged.
+/// Checks the alternative interpretations of a file, since a proof covers only the likeliest one.
 fn other_readings(
     all: &Interpretations,
     model: Option<ModelChoice>,

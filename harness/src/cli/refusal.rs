@@ -1,6 +1,6 @@
-//! What becomes of a run whose faults this machine refuses: it goes on without some of them, and
-//! never without what was asked for by name, or without all of them. A green run with no fault in
-//! it would say that a storm was survived.
+//! Decides whether a run may proceed when this machine does not support some of its faults. It may
+//! omit some, but never a fault requested by name and never all of them, since a valid run without
+//! faults would falsely suggest that the store survived them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -9,18 +9,18 @@ use anyhow::Error;
 
 use crate::exit::usage;
 
-/// Where the wish for the faults of a run comes from.
+/// The way in which the user requested a run's faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Asked<'a> {
-    /// What `--faults` is: kinds by name, or a word for several.
+    /// The value of `--faults`: a list of fault kinds or profiles.
     Words(&'a str),
-    /// The file of a plan; `-` is standard input.
+    /// The path of a plan file, where `-` is standard input.
     Plan(&'a Path),
 }
 
 impl Asked<'_> {
-    /// Why there can be no run with these kinds of faults, of which the machine refuses some for
-    /// these reasons; `None` if there can be one.
+    /// Returns the error that prevents a run with these fault `kinds`, or `None` if it may proceed.
+    /// `unsupported` maps each kind that the machine lacks to the reason.
     pub(super) fn refusal(
         &self,
         kinds: &BTreeSet<&str>,
@@ -49,12 +49,12 @@ impl Asked<'_> {
     }
 }
 
-/// Whether a kind of fault is asked for by its name.
+/// Returns whether the value of `--faults` names `kind` explicitly.
 fn is_named(words: &str, kind: &str) -> bool {
     words.split(',').any(|name| name.trim() == kind)
 }
 
-/// `cpu: why; eio, fsync: why`, each reason once.
+/// Lists the fault kinds grouped by reason, as in `cpu: why; eio, fsync: why`.
 fn reasons(kinds: &BTreeSet<&str>, left_out: &BTreeMap<String, String>) -> String {
     let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for kind in kinds {

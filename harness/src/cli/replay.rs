@@ -1,4 +1,5 @@
-//! `squall replay`: a saved run or history, run again, and how often its violation comes again.
+//! Implements `squall replay`, which repeats a saved run or history and measures how often its
+//! violation reproduces.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -26,10 +27,10 @@ use crate::results::{Input, RunFolder, stored};
 use crate::statistics::{runs_to_refute, wilson};
 use crate::supervise::Signals;
 
-/// Tries of `--until-fail` where their number is not given.
+/// Default maximum number of attempts with `--until-fail`.
 const TRIES_USUAL: u32 = 1_000;
 
-/// Runs that measure a rate where their number is not given.
+/// Default number of runs for measuring a reproduction rate.
 const RUNS_USUAL: u32 = 20;
 
 /// What `squall replay` takes.
@@ -107,15 +108,15 @@ pub(super) struct ReplayArgs {
     with: Vec<String>,
 }
 
-/// The field with the format of `rate.json`.
+/// Name of the field that holds the format version of `rate.json`.
 const RATE: &str = "squall_rate";
 
-/// How often a violation came again; `rate.json` in the folder of its run.
+/// A measured reproduction rate, stored as `rate.json` in the run directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Measured {
     hits: u32,
     runs: u32,
-    /// What was made again then.
+    /// Replay level at which the rate was measured.
     level: Option<Level>,
 }
 
@@ -133,8 +134,8 @@ impl std::str::FromStr for Measured {
     }
 }
 
-/// Runs it again: 1 if the violation, or another, was seen; 2 if parts of the run could not be
-/// repeated and nothing was seen.
+/// Replays a run. Returns 1 if any violation occurred, or 2 if none did but parts of the run could
+/// not be replayed.
 pub(super) fn replay(args: &ReplayArgs) -> Result<u8> {
     let input = history_file::open(&args.input, &args.out)?;
     if args.exact
@@ -166,7 +167,7 @@ pub(super) fn replay(args: &ReplayArgs) -> Result<u8> {
     }
     let mut recalled = Recalled::of(&input, &args.history, &args.with)?;
     recalled.heed_cluster_file(args.fixed.is_some())?;
-    // A plan of a corpus is that of a failure which earlier nights found.
+    // A corpus plan belongs to a known failure from an earlier campaign.
     let known = List::of_plan(&input.history());
     let of_known = || {
         let (_, Known { hits, runs, .. }) = known.as_ref()?;
@@ -239,12 +240,12 @@ pub(super) fn replay(args: &ReplayArgs) -> Result<u8> {
     again.measure(&input, recalled.left_out.is_empty())
 }
 
-/// The rate that a fix must refute: the one that is given, or the last that was measured.
+/// Returns the failure rate before a fix: the one given, or else the last one measured.
 fn old_rate(given: Option<Measured>, input: &Input, out: &Path) -> Result<Measured> {
     let kept = |run: &RunFolder| stored::read::<Measured>(&run.rate(), RATE).ok()?;
     let rate = given.or_else(|| kept(input.folder()?));
     rate.filter(|rate| rate.hits > 0).ok_or_else(|| {
-        // `latest` is another run after each replay.
+        // `latest` changes with every replay, so suggest the newest run that has a rate.
         let is_measured = |run: &RunFolder| kept(run).is_some_and(|rate| rate.hits > 0);
         let hint = match RunFolder::newest(out, is_measured) {
             Some(run) => format!(
@@ -265,20 +266,20 @@ fn old_rate(given: Option<Measured>, input: &Input, out: &Path) -> Result<Measur
     })
 }
 
-/// A run that is made again.
+/// The plan and settings for the repeated runs of one replay.
 struct Again<'a> {
     args: &'a ReplayArgs,
     plan: Plan,
-    /// Further words of every run.
+    /// Extra arguments passed to every run.
     words: Vec<OsString>,
     level: Level,
-    /// The rule that was broken then, if one was.
+    /// The rule that the original run violated, if any.
     wanted: Option<String>,
     signals: Option<Signals>,
 }
 
 impl Again<'_> {
-    /// One run, which speaks for itself.
+    /// Executes one run, which prints its own verdict, and returns its exit code.
     fn once(&mut self) -> Result<u8> {
         let signals = self.signals()?;
         let ended = self.start(None)?.wait(&signals)?;
@@ -286,7 +287,7 @@ impl Again<'_> {
         Ok(code.unwrap_or(exit::HARNESS_ERROR))
     }
 
-    /// Many runs, and how often the violation came.
+    /// Executes many runs and prints how often the violation reproduced.
     fn measure(&mut self, input: &Input, is_whole: bool) -> Result<u8> {
         let usual = if self.args.until_fail { TRIES_USUAL } else { RUNS_USUAL };
         let most = self.args.runs.unwrap_or(usual);
@@ -320,7 +321,7 @@ impl Again<'_> {
         })
     }
 
-    /// Keeps the rate for `--fixed`.
+    /// Saves the measured rate for a later `--fixed`.
     fn keep(&self, input: &Input, seen: &Seen) {
         let Some(folder) = input.folder() else { return };
         let rate = Measured { hits: seen.hits, runs: seen.decided, level: Some(self.level) };
@@ -329,8 +330,8 @@ impl Again<'_> {
         }
     }
 
-    /// As many valid runs as refute the old rate. Only those in which the faults took effect are
-    /// valid.
+    /// Runs until `needed` valid runs rule out the old failure rate, or a violation occurs. A run
+    /// is valid only if its faults took effect.
     fn refute(&mut self, before: Measured, wanted: u32) -> Result<u8> {
         let (signals, silence) = (self.signals()?, self.silence()?);
         let (mut valid, mut others) = (0, 0);
@@ -386,7 +387,7 @@ impl Again<'_> {
         self.signals.take().map_or_else(Signals::take, Ok)
     }
 
-    /// Where runs speak whose words nobody reads.
+    /// Creates the results directory, and opens `/dev/null` for discarding the runs' output.
     fn silence(&self) -> Result<std::fs::File> {
         let out: &Path = &self.args.out;
         std::fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
@@ -394,19 +395,20 @@ impl Again<'_> {
     }
 }
 
-/// What the runs so far have shown.
+/// Counts the outcomes of the replayed runs.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Seen {
     hits: u32,
-    /// Runs that broke another rule.
+    /// Number of runs that violated only other rules.
     others: u32,
-    /// Runs that were valid or invalid.
+    /// Number of runs that were valid or invalid.
     decided: u32,
     undecided: u32,
 }
 
 impl Seen {
-    /// Takes what a run left; whether it is the violation that is looked for.
+    /// Records a run's stored verdict. Returns whether it violated `target_rule`, or any rule if
+    /// `None`.
     fn take(&mut self, left: Option<Left>, wanted: Option<&str>) -> bool {
         let rules: Vec<String> = left
             .iter()

@@ -1,4 +1,5 @@
-//! `squall run`: one run in a sandbox, judged afterwards; or many, one after another.
+//! Implements `squall run`, which executes a run in a sandbox and then checks it, or executes
+//! several runs in sequence.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
@@ -113,7 +114,7 @@ pub(super) struct RunArgs {
 }
 
 impl RunArgs {
-    /// The plan of the first run.
+    /// Reads or generates the plan of the first run.
     pub(super) fn first_plan(&self) -> Result<Plan> {
         match &self.plan {
             Some(path) => self.plan_args.adapt(read(path)?),
@@ -121,13 +122,13 @@ impl RunArgs {
         }
     }
 
-    /// Where run folders are made.
+    /// Returns the directory in which run directories are created.
     pub(super) fn out(&self) -> &Path {
         &self.out
     }
 
-    /// Says before a run how long it takes, and which faults a plan drawn here leaves out, if the user
-    /// chose the faults.
+    /// Prints the run's duration and, if the user chose the faults, which ones the generated plan
+    /// omits.
     fn say_left_out(&self, plan: &Plan) {
         self.plan_args.say_length(plan);
         if self.plan.is_none() {
@@ -138,21 +139,21 @@ impl RunArgs {
         }
     }
 
-    /// Names the omitted faults at the end of a verbose run, if the user did not choose the faults.
+    /// Lists the omitted faults at the end of a verbose run, if the user did not choose the faults.
     fn name_left_out(&self, plan: &Plan) {
         if self.verbose && self.plan.is_none() && self.plan_args.has_default_faults() {
             self.plan_args.name_left_out(plan);
         }
     }
 
-    /// How long frozen nodes are held at a violation; none if it does not stop the run. Where
-    /// nobody reads, nobody is waited for.
+    /// Returns how long nodes stay frozen at a violation: zero without a terminal, and `None`
+    /// without `--stop-on-violation`.
     fn hold_ms(&self) -> Option<u64> {
         let is_read = std::io::stderr().is_terminal();
         self.stop_on_violation.then_some(if is_read { self.hold } else { 0 })
     }
 
-    /// Who asked for the faults of the run.
+    /// Returns how the user requested the run's faults.
     fn asked(&self) -> Asked<'_> {
         match (&self.plan, &self.asked) {
             (Some(_), Some(faults)) => Asked::Words(faults),
@@ -162,7 +163,7 @@ impl RunArgs {
     }
 }
 
-/// Runs and judges.
+/// Executes and checks one or more runs, and returns the exit code.
 pub(super) fn run(args: &RunArgs) -> Result<u8> {
     if args.supervised {
         enter::die_with_parent()?;
@@ -195,7 +196,7 @@ pub(super) fn run(args: &RunArgs) -> Result<u8> {
     refuse_crowd(first.system.nodes() + first.spares)?;
     let not_here = network::settle(&mut first)?;
     let system = first.open_program(program.as_ref()).map_err(mendable)?;
-    // First of all: whatever happens from here on, it can be repeated.
+    // Print the seed first, so that whatever happens next can be reproduced.
     stdout::note(&format!("seed {}", first.seed));
     args.say_left_out(&first);
     say_doubts(&first);
@@ -204,13 +205,13 @@ pub(super) fn run(args: &RunArgs) -> Result<u8> {
     if args.only_record {
         return Ok(exit::VALID);
     }
-    // Before the verdict, as the terminal ends with the link to the report.
+    // Print these notes before the verdict, since the output must end with the link to the report.
     args.name_left_out(&first);
     say_unexamined(&args.out, &first);
     judge(folder)
 }
 
-/// A system that cannot be started here is for the user to mend.
+/// Converts a failure to start the system into a usage error, since the user can fix it.
 fn mendable(error: anyhow::Error) -> anyhow::Error {
     if error.is::<UsageError>() { error } else { usage(format!("{error:#}"), "") }
 }
@@ -227,7 +228,8 @@ pub(super) fn judge(folder: RunFolder) -> Result<u8> {
     )
 }
 
-/// The folder with what an examination found; `None` if it did not come to its end, and says why.
+/// Runs the client self-test and returns its run directory. If the test did not finish, prints why
+/// and returns `None`.
 pub(super) fn examined(args: &RunArgs, plan: &Plan) -> Result<Option<RunFolder>> {
     if plan.system.settings().is_elsewhere() {
         return Err(usage(
@@ -247,11 +249,11 @@ pub(super) fn examined(args: &RunArgs, plan: &Plan) -> Result<Option<RunFolder>>
     judge(folder).map(|_| None)
 }
 
-/// Most nodes per processor. Each talks to all others, so the work grows with the square of their
-/// number; beyond this they have no time for each other's heartbeats.
+/// Maximum number of nodes per CPU. Traffic grows quadratically with the cluster size, and beyond
+/// this limit nodes miss each other's heartbeats.
 const NODES_PER_PROCESSOR: usize = 12;
 
-/// Refuses a cluster that this machine cannot run.
+/// Returns a usage error if the cluster has too many nodes for this machine's CPUs.
 fn refuse_crowd(nodes: u32) -> Result<()> {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let most = NODES_PER_PROCESSOR * processors;
@@ -265,7 +267,7 @@ fn refuse_crowd(nodes: u32) -> Result<()> {
     ))
 }
 
-/// One run in a sandbox, up to its record.
+/// Executes one run in a sandbox and records its history, without checking it.
 fn record(
     plan: &Plan,
     program: Option<Program>,
@@ -284,7 +286,7 @@ fn record(
     }
     std::fs::write(folder.plan(), plan.to_json())
         .with_context(|| format!("cannot write {}", folder.plan().display()))?;
-    // The inside starts what stands there.
+    // The process inside the sandbox starts the program named in this file.
     program.as_ref().map_or(Ok(()), |program| keep_program(&folder, program))?;
     stored::write(&folder.machine(), MACHINE, &Machine::here())
         .with_context(|| format!("cannot write {}", folder.machine().display()))?;
@@ -298,7 +300,7 @@ fn record(
     let no_disks = without_disks(plan, provided.no_disks.as_deref());
     provided.left_out.extend(no_disks.into_iter().chain(not_here));
     if let Some(refusal) = args.asked().refusal(&plan.kinds(), &provided.left_out) {
-        // Nothing was recorded, so nothing is to be found.
+        // Nothing was recorded, so the directory is of no use.
         folder.discard();
         return Err(refusal);
     }
@@ -333,20 +335,21 @@ fn record(
             folder.log().display()
         );
     }
-    // An inside that could not write its own end left a prefix, which is judged for what it is.
+    // If the sandboxed process could not finish the history, seal it so that it is checked as a
+    // prefix.
     let reason =
         if left.ended.interrupted { EndReason::Interrupted } else { EndReason::HarnessError };
     seal(&folder.history(), reason, &why).context("cannot finalize the history")?;
     Ok(folder)
 }
 
-/// Looks at the program that the system uses by itself, beside the run.
+/// Identifies the system's default program on a background thread during the run.
 fn examine_program(plan: &Plan) -> JoinHandle<Result<Program>> {
     let system = plan.system.clone();
     std::thread::spawn(move || Program::usual(&system))
 }
 
-/// The program under test, and the one that it started to serve clients.
+/// Adds to `program` the process that it started to serve clients, if a node recorded one.
 fn with_what_served(program: Program, folder: &RunFolder, plan: &Plan) -> Program {
     let files = plan.node_names().into_iter().map(|node| folder.node(&node).serving());
     let mut found = files.filter_map(|file| stored::read::<Serving>(&file, SERVING).ok()?);
@@ -361,7 +364,7 @@ fn keep_program(folder: &RunFolder, program: &Program) -> Result<()> {
         .with_context(|| format!("cannot write {}", folder.program().display()))
 }
 
-/// Says which faults this machine leaves out: a line for each reason.
+/// Prints the faults that this machine does not support, with one line per reason.
 fn say_not_here(left_out: &BTreeMap<String, String>) {
     let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (kind, why) in left_out {
@@ -373,7 +376,7 @@ fn say_not_here(left_out: &BTreeMap<String, String>) {
     }
 }
 
-/// The kinds of faults that need a disk of ours, where none can be mounted.
+/// Returns the plan's disk faults, each with `reason`, if Squall's file system cannot be mounted.
 fn without_disks(plan: &Plan, refusal: Option<&str>) -> BTreeMap<String, String> {
     let Some(why) = refusal else { return BTreeMap::new() };
     let need_disks =
@@ -385,8 +388,8 @@ fn without_disks(plan: &Plan, refusal: Option<&str>) -> BTreeMap<String, String>
         .collect()
 }
 
-/// Starts `squall doctor` for the run's records; it takes a tenth of a second beside the start of
-/// the cluster.
+/// Spawns `squall doctor` to save a machine report with the run. It takes 0.1 s, while the cluster
+/// starts.
 fn examine_machine(folder: &RunFolder) -> Option<Child> {
     let file = std::fs::File::create(folder.doctor()).ok()?;
     Command::new("/proc/self/exe")
@@ -400,14 +403,14 @@ fn examine_machine(folder: &RunFolder) -> Option<Child> {
 
 fn finish_examination(doctor: Option<Child>) {
     if let Some(mut doctor) = doctor {
-        // It has limits of its own, far below the length of any run.
+        // Its own timeouts are far shorter than any run, so it has normally exited by now.
         let _ = doctor.kill();
         let _ = doctor.wait();
     }
 }
 
-/// Many runs, each a process of its own; ends at the first violation, unless it is to keep going.
-/// The verdicts merge as rules do.
+/// Executes several runs, each in its own process, and stops at the first violation unless
+/// `--keep-going` is set. Their verdicts are merged like those of rules.
 fn repeat(args: &RunArgs, first_seed: u64) -> Result<u8> {
     let mut runs = Runs::default();
     let mut pool = Pool::new()?;
@@ -426,7 +429,7 @@ fn repeat(args: &RunArgs, first_seed: u64) -> Result<u8> {
         let Some(ended) = pool.next()? else { break };
         let code = ended.status.code().and_then(|code| u8::try_from(code).ok());
         if ended.interrupted {
-            // A second ctrl-C kills the run, which then has no code of its own.
+            // A second Ctrl-C kills the run, which then has no exit code.
             return Ok(code.filter(|&code| code == exit::INVALID).unwrap_or(exit::INTERRUPTED));
         }
         let verdict = match code {
@@ -439,7 +442,7 @@ fn repeat(args: &RunArgs, first_seed: u64) -> Result<u8> {
             None if ended.was_cut_off_with_violation => Verdict::Invalid,
             Some(exit::HARNESS_ERROR) | None => Verdict::HarnessError,
             Some(exit::INVALID) if args.keep_going => Verdict::Invalid,
-            // A violation, an interruption, a usage error: the next run would not change it.
+            // Further runs would not change a violation, an interruption or a usage error.
             Some(code) => {
                 let left = args.runs - number - 1;
                 if left > 0 {
@@ -457,7 +460,7 @@ fn repeat(args: &RunArgs, first_seed: u64) -> Result<u8> {
     Ok(exit::of_verdict(runs.worst(), false))
 }
 
-/// What one of several runs is to do.
+/// Builds the arguments and plan for one child run of `--runs`.
 fn order(plan: &Plan, args: &RunArgs) -> Order {
     let hold = args
         .stop_on_violation

@@ -1,4 +1,4 @@
-//! `squall serve`: the runs, nights, comparisons and release checks in a browser.
+//! Implements `squall serve`, a web interface to runs, campaigns, comparisons and release gates.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -23,7 +23,7 @@ pub(super) struct ServeArgs {
     listen: SocketAddr,
 }
 
-/// Serves until ctrl-C.
+/// Serves the results directory over HTTP until Ctrl-C.
 pub(super) fn serve(args: &ServeArgs) -> Result<u8> {
     let folder = args.out.display();
     if !args.out.is_dir() {

@@ -1,6 +1,6 @@
-//! `squall run -h`: the common options, on one screen of 80 by 24 characters.
+//! Builds the summary for `squall run -h`, which fits the common options on an 80 by 24 screen.
 //!
-//! The summary is built only when it is requested, so it affects neither `--help` nor start-up time.
+//! The summary is built only on request, so it affects neither `--help` nor start-up time.
 
 use clap::error::ErrorKind;
 use clap::{Arg, Command, CommandFactory};
@@ -27,7 +27,7 @@ const COMMON: &[(&str, &str)] = &[
 const FOOTER: &str = "Without a cluster file, Squall tests its built-in `quorum` store.\n\
                       Use `squall run --help` to see all options.";
 
-/// The command whose help is the summary, if parsing ended because of `squall run -h`.
+/// Returns a command whose help is the summary, if parsing ended because of `squall run -h`.
 pub(super) fn requested(error: &clap::Error, words: &[String]) -> Option<Command> {
     let flag = words.iter().find(|word| ["-h", "--help"].contains(&word.as_str()))?;
     if error.kind() != ErrorKind::DisplayHelp || words.get(1)? != "run" || flag != "-h" {

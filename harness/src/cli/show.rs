@@ -1,4 +1,5 @@
-//! `squall show`: one operation with its exact times and values, which a report page only names.
+//! Implements `squall show`, which prints the exact times and values of one operation that a report
+//! refers to.
 
 use std::path::PathBuf;
 
@@ -37,7 +38,7 @@ pub(super) struct ShowArgs {
     history: HistoryArgs,
 }
 
-/// Prints the operation.
+/// Prints the selected operation or, with `--at`, the nodes' files at that time.
 pub(super) fn show(args: &ShowArgs) -> Result<u8> {
     let input = history_file::open(&args.input, &args.out)?;
     if let (Some(at_ms), Some(folder)) = (args.at, input.folder()) {

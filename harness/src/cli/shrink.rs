@@ -1,4 +1,4 @@
-//! `squall shrink`: the smallest plan that still shows a violation.
+//! Implements `squall shrink`, which finds the smallest plan that still reproduces a violation.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -68,12 +68,12 @@ pub(super) struct ShrinkArgs {
     with: Vec<String>,
 }
 
-/// Makes a run smaller: 1 if its violation or another came, 2 if none did.
+/// Shrinks a failed run. Returns 1 if any violation reproduced, or 2 if none did.
 pub(super) fn shrink(args: &ShrinkArgs) -> Result<u8> {
     if args.supervised {
         die_with_parent()?;
         if args.simulator {
-            // Real runs beside it must not be held up.
+            // Lower the priority, so that concurrent real runs are not delayed.
             let _ = rustix::process::nice(19);
         }
     }
@@ -100,10 +100,10 @@ pub(super) fn shrink(args: &ShrinkArgs) -> Result<u8> {
     let root = left.and_then(|left| group::of(recalled.plan.system.name(), &left));
     let root = root.map_or_else(|| seen.clone(), |(group, _)| group);
     let options = Options {
-        // One that began with what clients saw goes on with it.
+        // A shrink that began with the client-visible violation resumes with the same target.
         wanted: if shrink::wanted_in(&to).as_ref() == Some(&seen) { seen } else { root },
         triggered: match args.simulator {
-            // Nothing there waits for an event.
+            // The simulator does not support event-triggered faults.
             true => Vec::new(),
             false => levels::all_triggered(&recalled.plan, &input, &args.history)?,
         },

@@ -1,4 +1,4 @@
-//! `squall sim`: thousands of runs of a plan, or of a system, in the simulator.
+//! Implements `squall sim`, which runs a plan or a system thousands of times in the simulator.
 
 use std::io::{BufRead, Write};
 use std::path::{Path, PathBuf};
@@ -44,11 +44,11 @@ pub(super) struct SimArgs {
     out: PathBuf,
 }
 
-/// What is explored.
+/// The source of the plans that `squall sim` runs.
 enum Subject<'a> {
-    /// The same schedule with other seeds: other operations, delays and victims.
+    /// A plan file, whose schedule is rerun with different operations, delays and targets.
     Plan(Box<Plan>),
-    /// A schedule of its own for each seed.
+    /// Command-line options, from which each seed generates its own schedule.
     Words(&'a PlanArgs),
 }
 
@@ -86,7 +86,7 @@ impl Subject<'_> {
         }
     }
 
-    /// Refuses what the simulator cannot play, and says what it leaves out of a storm.
+    /// Rejects a plan that the simulator cannot run, and prints the generated faults that it omits.
     fn refuse(&self, first: &Plan) -> Result<()> {
         sim::check(first)
             .map_err(|why| usage(why, "use `squall run` to test on a real cluster"))?;
@@ -112,7 +112,7 @@ impl Subject<'_> {
     }
 }
 
-/// Explores: 1 if a run broke a promise.
+/// Runs the simulations and prints a summary. Returns 1 if any run had a violation.
 pub(super) fn explore_all(args: &SimArgs) -> Result<u8> {
     let subject = Subject::of(&args.plan_args)?;
     let seed = args.plan_args.seed.map_or_else(|| subject.seed(), Ok)?;
@@ -133,7 +133,7 @@ pub(super) fn explore_all(args: &SimArgs) -> Result<u8> {
             plan,
             |number, outcome| match outcome {
                 Ok(outcome) => explored.take(number, derived_seed(seed, number), outcome),
-                // A storm of this seed may not fit where that of the first did.
+                // This seed's fault schedule may not fit, even though the first seed's did.
                 Err(why) => error = Some(why),
             },
         );
@@ -150,8 +150,8 @@ pub(super) fn explore_all(args: &SimArgs) -> Result<u8> {
     Ok(exit::of_verdict(explored.verdict(), explored.runs() < args.runs))
 }
 
-/// The command that makes one run again, but for its seed: what was typed, without what is about
-/// many runs.
+/// Returns the command that repeats one run, apart from its seed: `argv` without the options that
+/// apply to many runs.
 fn repeat(typed: impl Iterator<Item = String>) -> String {
     const OF_MANY: [&str; 4] = ["--runs", "--jobs", "--out", "--seed"];
     let (mut words, mut is_value) = (vec!["squall".to_owned()], false);
@@ -168,11 +168,12 @@ fn repeat(typed: impl Iterator<Item = String>) -> String {
     words.join(" ")
 }
 
-/// Plays the runs whose words come on stdin, a JSON list a line, and answers each with a line. A
-/// process of its own: a core that never ends takes nothing else with it.
+/// Reads the arguments of runs from stdin, one JSON list per line, and writes each simulated
+/// outcome as a line. This runs in its own process, so that a hung state machine affects nothing
+/// else.
 pub(super) fn serve_batch() -> Result<u8> {
     crate::sandbox::enter::die_with_parent()?;
-    // Real runs beside it must not be held up.
+    // Lower the priority, so that concurrent real runs are not delayed.
     let _ = rustix::process::nice(19);
     let mut out = std::io::stdout().lock();
     for line in std::io::stdin().lock().lines() {

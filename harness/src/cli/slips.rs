@@ -1,4 +1,4 @@
-//! Slips on the command line: what clap cannot know is said beside its own words.
+//! Adds Squall-specific tips to clap's errors for common mistakes on the command line.
 
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -6,7 +6,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use super::Cli;
 use crate::parse::database;
 
-/// Options of other commands, or of other tools, and what does the same here.
+/// Options borrowed from other commands or tools, as `(command, option, tip)`.
 const ELSEWHERE: [(&str, &str, &str); 5] = [
     (
         "compare",
@@ -23,7 +23,7 @@ const ELSEWHERE: [(&str, &str, &str); 5] = [
     ("fuzz", "--time", "use `--budget` to set how long the campaign runs"),
 ];
 
-/// The error with a tip that helps.
+/// Adds a tip to a clap error where one is known, and removes clap's misleading suggestions.
 pub(super) fn helped(mut error: clap::Error, words: &[String]) -> clap::Error {
     let is_init = words.get(1).is_some_and(|command| command == "init");
     if let (ErrorKind::InvalidValue, true, Some(kind)) = (error.kind(), is_init, words.get(2)) {
@@ -49,7 +49,7 @@ pub(super) fn helped(mut error: clap::Error, words: &[String]) -> clap::Error {
         Some(tip) => {
             error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
         }
-        // Nobody wants to pass the name of an option as a value.
+        // Drop clap's suggestion to pass the unknown option as a value, which is never intended.
         None if is_value(error.get(ContextKind::Suggested)) => {
             error.remove(ContextKind::Suggested);
         }
@@ -69,7 +69,7 @@ fn tip(command: &str, typed: &str) -> Option<String> {
         return Some((*tip).to_owned());
     }
     let mut program = <Cli as clap::CommandFactory>::command();
-    // Until then, a command has no options.
+    // The subcommands have no options until they are built.
     program.build();
     let lower = typed.trim_start_matches('-').to_ascii_lowercase().replace('_', "-");
     let mut options = program.find_subcommand(command)?.get_arguments();
@@ -77,8 +77,7 @@ fn tip(command: &str, typed: &str) -> Option<String> {
     is_there.then(|| format!("did you mean `--{lower}`?"))
 }
 
-/// Asks for the unit of a time that was typed without one, as seconds are rarely what is meant by
-/// `--budget 6`.
+/// Returns a warning if a duration has no unit, since `--budget 6` rarely means six seconds.
 pub(super) fn without_unit(words: &[String]) -> Option<String> {
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let next = words.iter().skip(1).map(String::as_str).chain(std::iter::repeat(""));

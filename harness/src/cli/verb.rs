@@ -1,12 +1,12 @@
-//! The flags of one verb, which are made only when it is typed.
+//! Wraps the arguments of a subcommand, which clap builds only when that subcommand is used.
 
 use std::ops::Deref;
 
 use clap::builder::Resettable;
 use clap::{ArgMatches, Args, Command, Error, FromArgMatches};
 
-/// What a verb takes. Its help begins with what the verb does, as the list of verbs has it, and not
-/// with what the flags say of themselves.
+/// The arguments of a subcommand. The wrapper keeps the subcommand's own description in the help,
+/// instead of replacing it with the doc comment of `T`.
 #[derive(Debug)]
 pub(super) struct Flags<T>(T);
 

@@ -1,4 +1,4 @@
-//! `squall zoo`: the planted bugs, run one after another and several at once.
+//! Implements `squall zoo`, which measures how well the harness detects the planted bugs.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -65,7 +65,8 @@ pub(super) struct ZooArgs {
     out: PathBuf,
 }
 
-/// Runs the zoo: 1 if a control was reported, 2 if fewer bugs were found than expected, else 0.
+/// Runs the zoo. Returns 1 for a false positive, 2 if fewer bugs were found than expected, or else
+/// 0.
 pub(super) fn visit(args: &ZooArgs) -> Result<u8> {
     let seed = args.seed.map_or_else(draw_seed, Ok)?;
     stdout::note(&format!("seed {seed}"));
@@ -82,7 +83,7 @@ pub(super) fn visit(args: &ZooArgs) -> Result<u8> {
         folder: folder.clone(),
     };
     let visit = zoo::visit_with(&options, args.hints)
-        // A visit that never began leaves nothing.
+        // Remove the empty directory if the session never started.
         .inspect_err(|_| drop(std::fs::remove_dir(&folder)))?;
     stdout::print(if args.json { &visit.json } else { &visit.text });
     stdout::note(&format!("results saved in {}", folder.display()));
@@ -94,7 +95,7 @@ pub(super) fn visit(args: &ZooArgs) -> Result<u8> {
     })
 }
 
-/// A folder of its own, named by time and seed.
+/// Creates the session's results directory, named after the time and the seed.
 fn create_folder(out: &Path, seed: u64) -> Result<PathBuf> {
     let folder = out.join(format!("zoo-{}-seed{seed}", Utc::now().format("%Y%m%dT%H%M%SZ")));
     std::fs::create_dir_all(out).and_then(|()| std::fs::create_dir(&folder)).map_err(|error| {

@@ -1,26 +1,27 @@
-//! How long a client leaves a node alone that it could not reach.
+//! Computes the exponential back-off of a client that cannot reach its node.
 
 use std::time::Duration;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-/// First bound of the pause after a node was not reached; doubles with every further miss.
+/// Upper bound of the first pause after a node was unreachable. It doubles with each failed
+/// attempt.
 const BACK_OFF_MS_FIRST: u64 = 5;
-/// Last bound: a healed node is found again within a quarter of a second.
+/// Cap on the pause, so that a client finds a healed node within a quarter of a second.
 const BACK_OFF_MS_MAX: u64 = 250;
 
-/// The waits of one client: full jitter, so that clients which lost a node together do not return
-/// together (Brooker, "Exponential Backoff And Jitter", 2015).
+/// One client's exponential back-off with full jitter, so that clients which lost a node together
+/// do not return together (Brooker, "Exponential Backoff And Jitter", 2015).
 #[derive(Debug, Clone)]
 pub struct BackOff {
-    /// Attempts since a node was last reached.
+    /// Number of attempts since a node was last reached.
     misses: u32,
     pauses: ChaCha8Rng,
 }
 
 impl BackOff {
-    /// Of the client at this seat; each has a generator of its own.
+    /// Creates the back-off of one client, which gets its own random stream.
     pub fn new(seed: u64, seat: u32) -> BackOff {
         let mut key = [0u8; 32];
         key[..8].copy_from_slice(&seed.to_le_bytes());
@@ -30,12 +31,12 @@ impl BackOff {
         BackOff { misses: 0, pauses }
     }
 
-    /// Takes note of an attempt.
+    /// Records whether an attempt reached its node. Success resets the back-off.
     pub fn count(&mut self, was_reached: bool) {
         self.misses = if was_reached { 0 } else { self.misses.saturating_add(1) };
     }
 
-    /// How long to wait now; `None` if the node was reached.
+    /// Returns a random pause before the next attempt, or `None` if the last one reached its node.
     pub fn pause(&mut self) -> Option<Duration> {
         let doublings = self.misses.checked_sub(1)?;
         let bound_ms = BACK_OFF_MS_FIRST
@@ -45,7 +46,7 @@ impl BackOff {
         Some(Duration::from_micros(self.pauses.random_range(0..=bound_ms * 1000)))
     }
 
-    /// A pause before asking again, in ns: anything up to the bound.
+    /// Returns a uniformly random pause of up to `bound_ns` before a retry.
     pub fn jitter_ns(&mut self, bound_ns: u64) -> u64 {
         self.pauses.random_range(0..=bound_ns)
     }

@@ -1,4 +1,4 @@
-//! Which node a client talks to.
+//! Defines the policies by which a client picks the node for its operations.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,44 +1,45 @@
-//! Which node a client asks: always the same one, the next one after a failure, or the leader.
+//! Selects the node for a client's next attempt: always the same node, the next one after a
+//! failure, or the leader.
 
 use squall_workloads::{CONFLICT, MISMATCH, OVERDRAWN, Outcome};
 
 use super::Bind;
 
-/// One of this many clients that follow the leader stays at its node. All others are at the old leader when
-/// it is cut off, and nobody would write to the new one while the old one still answers.
+/// One in this many leader-following clients stays pinned to its node. Otherwise all clients would
+/// be on the old leader when it is partitioned, and none would write to the new one meanwhile.
 const FOLLOWERS_PER_RESIDENT: u32 = 5;
 
-/// Failures that are answers of a store that works.
+/// Error kinds that are normal responses from a healthy store.
 pub(crate) const ANSWERS: [&str; 3] = [MISMATCH, CONFLICT, OVERDRAWN];
 
-/// The node that a client talks to, by place, and what its last attempt says about it.
+/// Tracks a client's current node, and whether its last attempt calls for switching to another.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeChoice {
     bind: Bind,
-    /// Every other client stays with a node that does not answer in time ([`Bind::Follow`]).
+    /// Whether the client stays on its node after a timeout, as half do with [`Bind::Follow`].
     is_loyal: bool,
     n_members: usize,
     at: usize,
-    /// The last attempt did not succeed: with any binding but to a node, go elsewhere.
+    /// Whether the last attempt failed, so that a client not bound to its node should switch.
     failed: bool,
-    /// Where the last refusal pointed.
+    /// Name of the node that the last error redirected to.
     pointed_to: Option<String>,
-    /// Whether the client leaves its node when that sends it elsewhere: then a node leads, and from
-    /// there on the client follows ([`Bind::Follow`]).
+    /// Whether a redirect, which shows that the store has a leader, switches the client to
+    /// [`Bind::Follow`].
     heeds_redirects: bool,
 }
 
-/// Where the next attempt goes.
+/// The destination of a client's next attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Goal {
-    /// To this node, by place.
+    /// The node with this index.
     Node(usize),
-    /// To the leader, if one is found, else to this node.
+    /// The leader if one is found, or else the node with this index.
     LeaderOr(usize),
 }
 
 impl NodeChoice {
-    /// Of client `number`, which begins with node `number` mod n of the n members.
+    /// Creates the selector of client `number`, which starts on node `number % n_members`.
     pub(crate) fn new(bind: Bind, number: u32, n_members: usize) -> NodeChoice {
         let stays = bind == Bind::Follow && number % FOLLOWERS_PER_RESIDENT == 2;
         NodeChoice {
@@ -52,18 +53,19 @@ impl NodeChoice {
         }
     }
 
-    /// The same for a system of which nobody knows whether it has a leader, but by its redirects.
+    /// Makes a node-bound client follow redirects, for stores whose leader is known only from
+    /// those.
     pub(crate) fn heeding_redirects(self) -> NodeChoice {
         NodeChoice { heeds_redirects: self.bind == Bind::Node, ..self }
     }
 
-    /// The present node, by place.
+    /// Returns the index of the current node.
     pub(crate) fn at(&self) -> usize {
         self.at
     }
 
-    /// Decides where the next attempt goes; `None`: to the same node, over the same connection.
-    /// `place_of` finds a node by its name.
+    /// Chooses the node for the next attempt, or returns `None` to keep the node and its
+    /// connection. `index_of` looks up a node by name.
     pub(crate) fn next(&mut self, place_of: impl Fn(&str) -> Option<usize>) -> Option<Goal> {
         if !self.failed || self.bind == Bind::Node {
             return None;
@@ -78,16 +80,16 @@ impl NodeChoice {
         })
     }
 
-    /// The client talks to this node from now on.
+    /// Makes the node with this index the current one.
     pub(crate) fn go_to(&mut self, place: usize) {
         self.at = place;
     }
 
-    /// Takes the outcome of an attempt. `was_prepared` is false if the operation was not even sent.
+    /// Records the outcome of an attempt. `was_prepared` is false if the operation was never sent.
     pub(crate) fn after(&mut self, outcome: &Outcome, was_prepared: bool) {
         self.failed |= match outcome {
             Outcome::Ok(_) => false,
-            // It answered; only what it said was not what was hoped for.
+            // The node responded normally, even though the operation failed.
             Outcome::Failed(note) if ANSWERS.contains(&&*note.kind) => false,
             Outcome::Failed(note) | Outcome::Unknown(note) => {
                 !(was_prepared && self.is_loyal && note.kind == "timeout")
@@ -101,7 +103,7 @@ impl NodeChoice {
         }
     }
 
-    /// The node did not answer in time.
+    /// Records that the node did not respond in time.
     pub(crate) fn after_silence(&mut self) {
         self.failed |= !self.is_loyal;
     }
@@ -122,7 +124,7 @@ mod tests {
         Outcome::Unknown(ErrorNote::new(kind, ""))
     }
 
-    /// Where client `number` of five nodes goes after this outcome.
+    /// Returns where client `number` goes after `outcome`, in a cluster of five nodes.
     fn after(bind: Bind, number: u32, outcome: &Outcome) -> Option<Goal> {
         let mut choice = NodeChoice::new(bind, number, 5);
         choice.failed = false;

@@ -1,17 +1,17 @@
-//! The course of a client's operations: their attempts, their place in the history, the waits
-//! between them.
+//! Tracks the life cycle of a client's operations: their attempts, their process IDs in the
+//! history, and the pauses between them.
 //!
-//! An operation ends in one of three ways and is recorded so (docs/internals/history.md). What
-//! could not be prepared certainly did not happen. A read without a reply did not happen either,
-//! since a read changes nothing: declared unknown, it would only retire a process for no gain. A
-//! write without a reply may have happened, then or later; its process ends and the client goes on
-//! under a new number.
+//! An operation is recorded with one of three outcomes (docs/internals/history.md). An operation
+//! that could not be prepared definitely failed. A read without a response also counts as failed:
+//! it changes nothing, so marking it indeterminate would retire a process for no gain. A write
+//! without a response may take effect at any later time, so its process ends and the client
+//! continues with a new process ID.
 //!
-//! **Attempts.** Under one idempotency key all attempts are one operation: the store does it once,
-//! however often it arrives. Without a key each attempt to write a register is an operation of its
-//! own, and stands in the history as one: an old value may come back when a late attempt arrives,
-//! and the judge must know that it was sent. What is added to a counter or a set stays one operation:
-//! that it happens once is what `--retry blind` is to refute.
+//! **Attempts.** With an idempotency key, all attempts form one operation, since the store applies
+//! it once however often it arrives. Without a key, each attempt to write a register is recorded as
+//! a separate operation, because a late attempt can restore an old value and the checker must know
+//! that it was sent. An addition to a counter or set remains one operation, since `--retry blind`
+//! is meant to test whether it is applied only once.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,42 +21,42 @@ use squall_workloads::{self as workloads, Attempts, Outcome, Request, Retry, Sta
 
 use super::BackOff;
 
-/// Where a client stands among all that issue operations in a run, final readers included.
+/// A client's index among all clients of a run, including the final readers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Seat {
-    /// Its number, below `of`; also its first process.
+    /// Index of the client, less than `of`. Also its first process ID.
     pub number: u32,
-    /// How many there are in all; the distance from one process of a client to its next, so that
-    /// none is ever used twice (Jepsen's rule).
+    /// Total number of clients. As in Jepsen, a client's process ID grows by this step, so that no
+    /// ID is reused.
     pub of: u32,
 }
 
-/// What one client did.
+/// Operation and connection statistics of one client.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClientReport {
-    /// Operations that happened.
+    /// Number of operations that succeeded.
     pub ok: u64,
-    /// Operations that certainly did not happen.
+    /// Number of operations that definitely had no effect.
     pub failed: u64,
-    /// Operations that may have happened.
+    /// Number of operations with an indeterminate outcome.
     pub unknown: u64,
-    /// Attempts whose node could not be asked.
+    /// Number of attempts that could not reach their node.
     pub unreachable: u64,
-    /// Connections made anew after one was lost.
+    /// Number of connections re-established after a loss.
     pub reconnects: u64,
-    /// Operations that happened after they had been asked more than once.
+    /// Number of operations that succeeded after more than one attempt.
     pub succeeded_after_retry: u64,
     /// Keys that were, or may have been, written. Each needs a final read.
     pub written: BTreeSet<Arc<str>>,
 }
 
 impl ClientReport {
-    /// Operations in all.
+    /// Returns the total number of operations, whatever their outcome.
     pub fn operations(&self) -> u64 {
         self.ok + self.failed + self.unknown
     }
 
-    /// Adds what another client did.
+    /// Adds the counts and written keys of another client to this report.
     pub fn add(&mut self, other: ClientReport) {
         self.ok += other.ok;
         self.failed += other.failed;
@@ -68,34 +68,34 @@ impl ClientReport {
     }
 }
 
-/// What follows from an attempt.
+/// The client's next step after an attempt: retry, or complete the operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// The operation is tried again.
+    /// The operation is retried.
     Again {
-        /// After so long, in ns.
+        /// Pause before the retry.
         pause_ns: u64,
-        /// How this attempt ends in the history, if the next one is an operation of its own.
+        /// Completion to record for this attempt, if the retry counts as a separate operation.
         recorded: Option<Outcome>,
     },
-    /// The operation ended.
+    /// The operation is complete.
     End {
-        /// How it ends in the history.
+        /// Completion to record in the history.
         recorded: Outcome,
-        /// What is known of it, all attempts considered.
+        /// Overall outcome of all the operation's attempts.
         outcome: Outcome,
     },
 }
 
-/// One client between its operations.
+/// The state that a client keeps across operations: process ID, retries, back-off and statistics.
 #[derive(Debug, Clone)]
 pub(crate) struct Course {
     seat: Seat,
     process: u64,
     retry: Retry,
-    /// How long an operation is tried, in ns.
+    /// Time for which an operation is retried.
     patience_ns: u64,
-    /// The idempotency key last used.
+    /// The most recently used idempotency key.
     stamp: Stamp,
     attempts: Attempts,
     back_off: BackOff,
@@ -105,7 +105,7 @@ pub(crate) struct Course {
 }
 
 impl Course {
-    /// A client that has done nothing.
+    /// Creates the state of a client that has not invoked any operation yet.
     pub(crate) fn new(seat: Seat, retry: Retry, patience_ns: u64, seed: u64) -> Course {
         assert!(
             seat.number < seat.of,
@@ -126,29 +126,29 @@ impl Course {
         }
     }
 
-    /// A new operation begins.
+    /// Starts a new operation, with a fresh idempotency key.
     pub(crate) fn begin(&mut self) {
         self.stamp = Stamp(self.stamp.0 + 1);
         self.attempts = Attempts::new(self.retry, self.patience_ns);
     }
 
-    /// The idempotency key of the next attempt.
+    /// Returns the idempotency key of the next attempt.
     pub(crate) fn stamp(&self) -> Stamp {
         self.stamp
     }
 
-    /// The process that the next line of the history belongs to.
+    /// Returns the process ID for the client's next history event.
     pub(crate) fn process(&self) -> u64 {
         self.process
     }
 
-    /// What the client did so far.
+    /// Returns the client's statistics so far.
     pub(crate) fn report(&self) -> &ClientReport {
         &self.report
     }
 
-    /// Takes the outcome of an attempt, `elapsed_ns` after the operation was invoked first.
-    /// `was_prepared` is false if nothing was sent.
+    /// Records the outcome of an attempt, `elapsed_ns` after the operation's first invocation, and
+    /// decides whether to retry. `was_prepared` is false if nothing was sent.
     pub(crate) fn after(
         &mut self,
         request: &Request,
@@ -179,12 +179,13 @@ impl Course {
         }
     }
 
-    /// How long the client waits before its next operation, if its node was not reached.
+    /// Returns the pause before the next operation, or `None` if the node was reachable.
     pub(crate) fn pause(&mut self) -> Option<Duration> {
         self.back_off.pause()
     }
 
-    /// A process whose operation has no known outcome does nothing more.
+    /// Moves to a new process ID after an indeterminate outcome, since the old process must not
+    /// continue.
     fn leave_process(&mut self, recorded: &Outcome) {
         if matches!(recorded, Outcome::Unknown(_)) {
             self.process += u64::from(self.seat.of);
@@ -225,7 +226,7 @@ impl Course {
     }
 }
 
-/// A read that got no reply changed nothing.
+/// Turns an indeterminate outcome into a definite failure if the request changes nothing.
 pub fn settle(request: &Request, outcome: Outcome) -> Outcome {
     match outcome {
         Outcome::Unknown(note) if request.changes_nothing() => Outcome::Failed(note),

@@ -1,9 +1,9 @@
-//! The reads after the storm: which node is asked for which keys.
+//! Assigns the final reads, which follow the fault phase, to the nodes.
 //!
-//! What is lost and never read again would be lost unseen; and a node that came back with nothing
-//! would never be asked. So every key is read once, and every live node answers at least one read.
-//! After that each node is asked for the other keys, too, as long as there is time: replicas that
-//! differ show it only if all of them are asked.
+//! A lost write goes unnoticed if its key is never read again, and so does a node that restarted
+//! empty if it is never queried. Every key is therefore read once, and every live node serves at
+//! least one read. While time remains, each node also reads the other keys, because diverged
+//! replicas only show when all of them are read.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -13,25 +13,24 @@ use std::time::Duration;
 use squall_checker::sorting::{self, LightSort as _};
 use squall_workloads::{Argument, Function, Micro, Operation, Request, Transaction, final_reads};
 
-/// How long readers go on with keys that other nodes were asked for: where an operation takes a
-/// millisecond, long enough for all keys at all nodes.
+/// Time allowed for the optional reads. At 1 ms per operation, it covers all keys on all nodes.
 pub(crate) const MORE_FOR: Duration = Duration::from_millis(1_500);
 
-/// What one node is asked for.
+/// The final reads assigned to one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Share {
     pub(crate) node: String,
     /// Reads that must succeed.
     pub(crate) must: Vec<Request>,
-    /// Whether one of them is enough.
+    /// Whether a single successful read of `required` is sufficient.
     pub(crate) one_is_enough: bool,
-    /// Reads of the other keys, those first that were written last.
+    /// Reads of the remaining keys, most recently written first.
     pub(crate) more: Vec<Request>,
 }
 
 impl Share {
-    /// The same for several readers, `most` of them if each has `worth` reads that must succeed. The
-    /// reads of other keys stay in their order.
+    /// Splits the reads among up to `max_readers` readers, each with at least `min_reads` required
+    /// reads. Optional reads keep their order.
     pub(crate) fn split(self, most: usize, worth: usize) -> Vec<Share> {
         let n =
             if self.one_is_enough { 1 } else { (self.must.len() / worth).clamp(1, most.max(1)) };
@@ -49,7 +48,7 @@ impl Share {
     }
 }
 
-/// The shares of all live nodes in reading all `keys` by `read`.
+/// Distributes the reads of all `keys`, using the function `read`, over the `live` nodes.
 pub(crate) fn shares(read: Function, keys: &BTreeSet<Arc<str>>, live: &[String]) -> Vec<Share> {
     let reads = final_reads(read, keys.iter().cloned(), live);
     let share = |node: &String| {
@@ -58,7 +57,7 @@ pub(crate) fn shares(read: Function, keys: &BTreeSet<Arc<str>>, live: &[String])
         let must = own.iter().map(|read| Request::from((*read).clone())).collect();
         let own: BTreeSet<&str> = sorting::set(own.iter().map(|read| &*read.key));
         let mut others: Vec<&Arc<str>> = keys.iter().filter(|key| !own.contains(&***key)).collect();
-        // Lasting keys (`s0`), then `k101` before `k99`.
+        // Long-lived keys (`s0`) come first, then the newest: `k101` before `k99`.
         others.light_sort_by_key(|key| Reverse((key.starts_with('s'), key.len(), Arc::clone(key))));
         let more = others
             .into_iter()
@@ -69,7 +68,7 @@ pub(crate) fn shares(read: Function, keys: &BTreeSet<Arc<str>>, live: &[String])
     live.iter().map(share).filter(|share| !share.must.is_empty()).collect()
 }
 
-/// The shares of all live nodes in transactions that read everything.
+/// Distributes the transactions that read the whole state over the `live` nodes.
 pub(crate) fn transaction_shares(reads: &[Transaction], live: &[String]) -> Vec<Share> {
     if reads.is_empty() {
         return Vec::new();
@@ -82,18 +81,18 @@ pub(crate) fn transaction_shares(reads: &[Transaction], live: &[String]) -> Vec<
         };
         let (mut must, mut more) = (of(&is_own), of(&|read| !is_own(read)));
         if reads.iter().any(takes_a_lock) {
-            // One lock shows that a node serves. One whose answer was lost is not free again.
+            // One lock shows that a node is serving. A lock whose response was lost stays held.
             return Share { node: node.clone(), must, one_is_enough: true, more: Vec::new() };
         }
-        // There are more nodes than reads, and each is to answer one.
+        // With more nodes than reads, every node must still serve one.
         must.extend(must.is_empty().then(|| more.remove(place % reads.len())));
         Share { node: node.clone(), must, one_is_enough: false, more }
     };
     live.iter().enumerate().map(share).collect()
 }
 
-/// What each node is asked for to see whether it refuses, one after the other: the same for all, but
-/// a lock of its own.
+/// Returns the requests that test in turn whether each node accepts work: one read for all nodes,
+/// or a separate lock for each.
 pub(crate) fn probes(reads: Vec<Transaction>) -> Vec<Request> {
     let most = if reads.iter().any(takes_a_lock) { reads.len() } else { 1 };
     reads.into_iter().take(most).map(Request::from).collect()

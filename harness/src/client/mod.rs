@@ -1,8 +1,8 @@
-//! A client as a state machine: which node it asks, what it does about an operation that did not
-//! succeed, and as which process it stands in the history.
+//! Implements a client as a state machine: which node it contacts, how it retries a failed
+//! operation, and which process ID it has in the history.
 //!
-//! Pure: no socket, no clock and no thread. [`run::clients`](crate::run::clients) drives it in real
-//! runs and `sim` in simulated ones, so that both do the same.
+//! The code is pure, with no sockets, clocks or threads. [`run::clients`](crate::run::clients)
+//! drives it in real runs and `sim` in simulated ones, so that both behave the same.
 
 mod back_off;
 mod bind;

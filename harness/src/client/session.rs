@@ -1,38 +1,37 @@
-//! What a client must know to have a command that is sent again done once.
+//! Tracks a client's session with the store, which makes a retried command apply at most once.
 
 use squall_workloads::{ErrorNote, Stamp};
 
-/// A client's session with a store that has them.
+/// A client's session with a store that deduplicates commands by session.
 #[derive(Debug, Default)]
 pub(crate) struct Session {
-    /// The number under which the store knows the client; `None` until it has one, and after it was
-    /// told that it has expired.
+    /// Session ID assigned by the store. `None` before a session opens and after it expires.
     id: Option<u64>,
-    /// The last command, and the session it was first sent in: sent again in another one, it might
-    /// be done again.
+    /// The last command and the session in which it was first sent. A retry in another session
+    /// could apply the command twice.
     last: Option<(Stamp, u64)>,
 }
 
 impl Session {
-    /// Whether there is one.
+    /// Returns whether the client has a session.
     pub(crate) fn is_open(&self) -> bool {
         self.id.is_some()
     }
 
-    /// The store has opened one.
+    /// Records that the store opened a session with this ID.
     pub(crate) fn open(&mut self, id: u64) {
         self.id = Some(id);
     }
 
-    /// The store has forgotten it.
+    /// Records that the store expired the session.
     pub(crate) fn expire(&mut self) {
         self.id = None;
     }
 
-    /// The session in which this command is to be sent; `None` if there is none.
+    /// Returns the session in which to send the command `stamp`, or `None` if no session is open.
     ///
     /// # Errors
-    /// If its first attempt was made in another session, which has ended.
+    /// Fails if the command's first attempt was sent in a session that has since ended.
     pub(crate) fn of_command(&mut self, stamp: Stamp) -> Result<Option<u64>, ErrorNote> {
         let Some(id) = self.id else { return Ok(None) };
         match self.last {

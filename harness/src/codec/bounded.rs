@@ -1,20 +1,21 @@
-//! Reading into memory with a limit, so that a huge or endless file is refused at once.
+//! Reads files and lines with a size limit, so that huge or endless input is rejected early.
 
 use std::fs::File;
 use std::io::{self, BufRead, Read};
 use std::path::Path;
 
-/// Largest file that Squall stores and later reads whole: a run's plan, a list of known failures.
+/// Size limit for stored files that are read whole, such as a plan or a list of known failures.
 const FILE_BYTES_MAX: u64 = 128 << 20;
 
-/// As [`std::fs::read_to_string`], for such a file.
+/// Like [`std::fs::read_to_string`], but fails if the file exceeds `FILE_BYTES_MAX`.
 pub(crate) fn read_file(path: impl AsRef<Path>) -> io::Result<String> {
     let mut bytes = Vec::new();
     File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
     text(bytes, FILE_BYTES_MAX, "file")
 }
 
-/// The next line without its line end; `None` at the end of the source.
+/// Reads a line of at most `bytes_max` bytes without its terminator, or returns `None` at end of
+/// input.
 pub(crate) fn read_line(source: impl BufRead, bytes_max: u64) -> io::Result<Option<String>> {
     let mut bytes = Vec::new();
     if source.take(bytes_max + 1).read_until(b'\n', &mut bytes)? == 0 {

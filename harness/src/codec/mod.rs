@@ -1,9 +1,9 @@
-//! The one way in which types of the program become JSON or TOML, and are read from it.
+//! Serialises and deserialises all of Squall's own types as JSON or TOML.
 //!
-//! Main decision: a text becomes a tree of values first, and types are read from that tree alone.
-//! Each type is so compiled for one reader and one writer, in place of one for each kind of text.
-//! Not taken: an erased reader, which compiles thirty functions for each type. What is read while
-//! clients wait, such as answers of a store, goes straight to `serde_json`.
+//! Text is first parsed into a tree of values, and types are deserialised only from that tree. Each
+//! type is therefore compiled for one deserialiser and one serialiser, rather than one per format.
+//! A type-erased deserialiser would instead compile thirty functions per type. Latency-sensitive
+//! input, such as a store's responses, goes straight to `serde_json`.
 
 mod bounded;
 mod ordered;
@@ -24,7 +24,7 @@ pub(crate) use self::bounded::{read_file, read_line};
 pub(crate) use self::print::{json, pretty, value};
 pub(crate) use self::written::{SCHEMA, Written};
 
-/// Why a type cannot be read.
+/// A deserialisation error, as a message that includes its location.
 #[derive(Debug)]
 pub(crate) struct Wrong(String);
 
@@ -42,32 +42,31 @@ impl From<Wrong> for io::Error {
     }
 }
 
-/// Reads a type from a text that Squall wrote.
+/// Deserialises a value from JSON text that Squall wrote.
 ///
 /// # Errors
-/// What is wrong, and where.
+/// Returns the problem with its line and column.
 pub(crate) fn from_json<T: DeserializeOwned>(text: &str) -> Result<T, Wrong> {
     Written::json(text).and_then(|written| written.read()).map_err(Wrong)
 }
 
-/// Reads a type from bytes that Squall wrote.
+/// Deserialises a value from JSON bytes that Squall wrote.
 ///
 /// # Errors
-/// As [`from_json`].
+/// Fails if the bytes are not UTF-8, or if [`from_json`] fails.
 pub(crate) fn from_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Wrong> {
     from_json(std::str::from_utf8(bytes).map_err(|error| Wrong(error.to_string()))?)
 }
 
-/// Reads a type from a value. Fields that the type does not know are passed over, unless it forbids
-/// them.
+/// Deserialises a type from a JSON value. Unknown fields are ignored unless the type denies them.
 ///
 /// # Errors
-/// What is wrong, and in which field.
+/// Returns the problem with the path of its field.
 pub(crate) fn from_value<T: DeserializeOwned>(value: &Value) -> Result<T, Wrong> {
     tree::read(value).map_err(|mistake| Wrong(mistake.to_string()))
 }
 
-/// A type in TOML, as a person edits it.
+/// Serialises `value` as TOML for manual editing, preserving the order of its fields.
 pub(crate) fn toml<T: Serialize + ?Sized>(value: &T) -> String {
     ordered::toml(&json(value))
 }

@@ -1,11 +1,11 @@
-//! TOML that keeps the order of a type's fields, which `serde_json::Value` does not.
+//! Writes TOML that preserves the order of a type's fields, which `serde_json::Value` would lose.
 
 use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
-/// A text in JSON as one in TOML. TOML cannot say null: such fields are left out.
+/// Converts JSON text to TOML. Null fields are omitted, since TOML has no null.
 pub(super) fn toml(json: &str) -> String {
     let tree: Ordered = serde_json::from_str(json).expect("what was written is JSON");
     toml::to_string_pretty(&tree).expect("the types that people edit are tables")

@@ -1,10 +1,10 @@
-//! Finds the place of a mistake in a text that is JSON or TOML.
+//! Finds the position in JSON or TOML text at which a deserialisation error occurred.
 
 use toml::de::{DeTable, DeValue};
 
 use super::tree::{Mistake, Step};
 
-/// Line and column of a byte of a text, from 1.
+/// Converts a byte offset in `text` to a one-based line and column.
 pub(super) fn position(text: &str, at: usize) -> (usize, usize) {
     let before = text.get(..at).unwrap_or(text);
     (
@@ -13,7 +13,7 @@ pub(super) fn position(text: &str, at: usize) -> (usize, usize) {
     )
 }
 
-/// Where a mistake stands in TOML: the begin of its key or value.
+/// Returns the offset of the first byte of the TOML key or value that `error` refers to.
 pub(super) fn in_toml(text: &str, mistake: &Mistake) -> Option<usize> {
     let whole = DeTable::parse(text).ok()?;
     let mut place = whole.span().start;
@@ -40,12 +40,12 @@ pub(super) fn in_toml(text: &str, mistake: &Mistake) -> Option<usize> {
     Some(place)
 }
 
-/// Where a mistake stands in JSON: the last byte of its key or value.
+/// Returns the offset of the last byte of the JSON key or value that `error` refers to.
 pub(super) fn in_json(text: &str, mistake: &Mistake) -> Option<usize> {
     let mut at = after_space(text, 0);
     let mut key = None;
     for step in mistake.steps() {
-        // Behind the bracket.
+        // Skip the opening bracket.
         at = after_space(text, at + 1);
         match step {
             Step::Field(name) => loop {
@@ -72,12 +72,12 @@ pub(super) fn in_json(text: &str, mistake: &Mistake) -> Option<usize> {
     end.checked_sub(1)
 }
 
-/// The first byte from here which is not white space.
+/// Returns the offset of the first byte at or after `at` that is not white space.
 fn after_space(text: &str, at: usize) -> usize {
     text.len() - text.get(at..).unwrap_or_default().trim_ascii_start().len()
 }
 
-/// The first byte behind the value that begins here.
+/// Returns the offset just past the JSON value that starts at `begin`.
 fn skipped(text: &str, begin: usize) -> Option<usize> {
     let (mut depth, mut in_text, mut is_escaped) = (0, false, false);
     for (at, byte) in text.bytes().enumerate().skip(begin) {

@@ -10,18 +10,18 @@ use serde::Serialize;
 use serde_json::ser::{CompactFormatter, Formatter, PrettyFormatter};
 use serde_json::{Serializer, Value};
 
-/// A type in one line.
+/// Serialises `value` as compact JSON on one line.
 pub(crate) fn json<T: Serialize + ?Sized>(value: &T) -> String {
     written(value, JsonLayout::Compact)
 }
 
-/// A type in many lines, for people.
+/// Serialises `value` as indented JSON.
 pub(crate) fn pretty<T: Serialize + ?Sized>(value: &T) -> String {
     written(value, JsonLayout::Pretty(PrettyFormatter::new()))
 }
 
-/// A type as a tree of values. It does not go through a text, from which `serde_json` may read the
-/// last digit of a fraction wrongly.
+/// Converts `value` to a JSON tree directly, without going through text, from which `serde_json`
+/// may parse the last digit of a float wrongly.
 pub(crate) fn value<T: Serialize + ?Sized>(value: &T) -> Value {
     serde_json::to_value(value).expect("types of the program have keys that are texts")
 }

@@ -1,4 +1,4 @@
-//! Reads types from a tree of values, and keeps the way to a mistake.
+//! Deserialises types from a tree of JSON values, and tracks the path to any error.
 
 use std::fmt;
 
@@ -9,31 +9,31 @@ use serde::de::{
 use serde::forward_to_deserialize_any;
 use serde_json::{Map, Number, Value};
 
-/// Reads a type.
+/// Deserialises a type from `value`.
 ///
 /// # Errors
-/// What is wrong, and the way to it.
+/// Returns the problem with the path to the offending value.
 pub(super) fn read<T: DeserializeOwned>(value: &Value) -> Result<T, Mistake> {
     T::deserialize(Node(value))
 }
 
-/// One step from a value to a part of it.
+/// One segment of a path into a value: a field name or an array index.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
     Field(String),
     Item(usize),
 }
 
-/// Why a type cannot be read. It is boxed, as every function of every type returns it.
+/// A deserialisation error with its path. Boxed, since every function of every type returns it.
 #[derive(Debug)]
 pub(super) struct Mistake(Box<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
     what: String,
-    /// From the outermost.
+    /// Path to the offending value, outermost segment first.
     steps: Vec<Step>,
-    /// Whether the last step's name is wrong, not its value.
+    /// Whether the error is in the key of the last segment rather than in its value.
     is_about_key: bool,
 }
 
@@ -50,7 +50,7 @@ impl Mistake {
         self.0.is_about_key
     }
 
-    /// The same, seen from the value that has this field.
+    /// Prepends `field` to the error's path.
     pub(super) fn below(self, field: &str) -> Mistake {
         self.after(Step::Field(field.into()))
     }
@@ -88,12 +88,12 @@ impl de::Error for Mistake {
     }
 }
 
-/// A value as the reader of a type sees it.
+/// A deserialiser over a borrowed JSON value.
 #[derive(Clone, Copy)]
 struct Node<'a>(&'a Value);
 
 impl Node<'_> {
-    /// The error about a value of another kind than the type expects.
+    /// Returns the error for a value whose JSON type is not the expected one.
     fn unfit(self, expected: &dyn Expected) -> Mistake {
         let found = match self.0 {
             Value::Null => Unexpected::Unit,
@@ -111,7 +111,8 @@ impl Node<'_> {
     }
 }
 
-/// Forwards to the one kind of value that a visitor takes, so that the others are not compiled.
+/// Implements methods that accept only one JSON type, so that other visitor methods are not
+/// compiled.
 macro_rules! only {
     ($kind:ident($value:ident) $visit:expr; $($name:ident)+) => {$(
         fn $name<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
@@ -237,7 +238,7 @@ impl<'de> Deserializer<'de> for Node<'_> {
     }
 }
 
-/// The error about a table which must have one field.
+/// Returns the error message for an enum object that does not have exactly one field.
 fn counted(fields: usize) -> String {
     let found = if fields == 0 { "none" } else { "several" };
     format!(
@@ -322,11 +323,11 @@ impl<'de> MapAccess<'de> for Fields<'_> {
     }
 }
 
-/// A key, or the name of a variant.
+/// A deserialiser for a map key or a variant name.
 #[derive(Clone, Copy)]
 struct Word<'a>(&'a str);
 
-/// Keys that are numbers stand there as texts.
+/// Implements the methods for numeric and boolean keys, which JSON stores as strings.
 macro_rules! parsed {
     ($($name:ident $visit:ident $type:ty;)+) => {$(
         fn $name<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
@@ -384,7 +385,7 @@ impl<'de> Deserializer<'de> for Word<'_> {
     }
 }
 
-/// One variant of an enum, and what it holds.
+/// The name and payload of an enum variant being deserialised.
 struct Choice<'a> {
     word: &'a str,
     value: Option<&'a Value>,
@@ -404,7 +405,7 @@ impl<'de> EnumAccess<'de> for Choice<'_> {
 }
 
 impl<'a> Choice<'a> {
-    /// What the variant holds.
+    /// Returns the variant's payload, or an error if it has none.
     fn held(&self, expected: &str) -> Result<Node<'a>, Mistake> {
         self.value
             .map(Node)

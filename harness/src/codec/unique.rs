@@ -1,11 +1,12 @@
-//! JSON in which no object says a field twice. `serde_json::Value` would keep the last one in silence.
+//! Parses JSON and rejects duplicate fields, of which `serde_json::Value` would silently keep the
+//! last.
 
 use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Number, Value};
 
-/// A tree of values.
+/// A JSON value that was verified to have no duplicate fields.
 pub(super) struct Unique(pub(super) Value);
 
 impl<'de> Deserialize<'de> for Unique {

@@ -1,4 +1,4 @@
-//! A text that somebody may have written by hand: what it says, and where.
+//! Parses JSON or TOML that may be hand-written, and reports errors with their line and column.
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -7,17 +7,17 @@ use super::place::{in_json, in_toml, position};
 use super::tree::{self, Mistake, Step};
 use super::unique::Unique;
 
-/// The key that names the schema of a file, for editors.
+/// The key that tells editors which schema a file follows.
 pub(crate) const SCHEMA: &str = "$schema";
 
-/// How a text is written.
+/// The syntax of a document.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Form {
     Json,
     Toml,
 }
 
-/// A text in JSON or TOML, and the tree of its values.
+/// The source text of a JSON or TOML document, with its parsed tree of values.
 pub(crate) struct Written<'a> {
     text: &'a str,
     form: Form,
@@ -25,10 +25,10 @@ pub(crate) struct Written<'a> {
 }
 
 impl<'a> Written<'a> {
-    /// A text in JSON.
+    /// Parses JSON text.
     ///
     /// # Errors
-    /// What is wrong with it, in one line, with its place.
+    /// Returns a one-line message with the line and column of the error.
     pub(crate) fn json(text: &'a str) -> Result<Written<'a>, String> {
         let Unique(value) = serde_json::from_str(text).map_err(|error| {
             let what = error.to_string();
@@ -38,10 +38,10 @@ impl<'a> Written<'a> {
         Ok(Written { text, form: Form::Json, value })
     }
 
-    /// A text in TOML.
+    /// Parses TOML text.
     ///
     /// # Errors
-    /// As [`Written::json`].
+    /// Fails like [`SourceDocument::from_json`].
     pub(crate) fn toml(text: &'a str) -> Result<Written<'a>, String> {
         let value = toml::from_str(text).map_err(|error: toml::de::Error| {
             let what = error.message().trim().replace('\n', ", ");
@@ -53,15 +53,15 @@ impl<'a> Written<'a> {
         Ok(Written { text, form: Form::Toml, value })
     }
 
-    /// What the text says.
+    /// Returns the parsed tree of values.
     pub(crate) fn value(&self) -> &Value {
         &self.value
     }
 
-    /// Passes over fields of the top level which say something of the file alone.
+    /// Removes top-level metadata fields, which describe the file rather than its contents.
     ///
     /// # Errors
-    /// If `$schema` is not a text.
+    /// Fails if `$schema` is among them and is not a string.
     pub(crate) fn without(mut self, beside: &[&str]) -> Result<Written<'a>, String> {
         let schema = self.value.get(SCHEMA).filter(|_| beside.contains(&SCHEMA));
         if let Some(schema) = schema {
@@ -73,15 +73,15 @@ impl<'a> Written<'a> {
         Ok(self)
     }
 
-    /// Reads a type from the text.
+    /// Deserialises a type from the document.
     ///
     /// # Errors
-    /// What is wrong, in one line, with its place.
+    /// Returns a one-line message with the line and column of the error.
     pub(crate) fn read<T: DeserializeOwned>(&self) -> Result<T, String> {
         tree::read(&self.value).map_err(|mistake| self.explain(mistake))
     }
 
-    /// What is wrong, in one line, with its place.
+    /// Formats a deserialisation error as one line with its location.
     fn explain(&self, mistake: Mistake) -> String {
         let found = match self.form {
             Form::Json => in_json(self.text, &mistake),
@@ -94,8 +94,8 @@ impl<'a> Written<'a> {
         }
     }
 
-    /// A mistake about a word that takes a value and has none, in the words of the text; every other
-    /// as it is.
+    /// Returns the error's message. For a variant that lacks its value, shows how to write it in
+    /// this syntax.
     fn explained(&self, mistake: &Mistake) -> String {
         let what = mistake.what();
         let lacks_value = ["newtype variant", "struct variant"]
@@ -117,7 +117,7 @@ impl<'a> Written<'a> {
         )
     }
 
-    /// An error of a later check, with its place if it can be found.
+    /// Prefixes the message of a later validation error with its location, if that can be found.
     pub(crate) fn placed(&self, error: &str) -> String {
         match self.place_of(error) {
             Some(place) => at(position(self.text, place), error),
@@ -125,12 +125,12 @@ impl<'a> Written<'a> {
         }
     }
 
-    /// Where the thing stands that an error is about: an injection's number, the first of the words
-    /// in backticks that the text has, or the setting behind a flag.
+    /// Finds the offset of the item that an error message mentions: an injection ID, the first
+    /// backticked name that occurs in the text, or the setting behind a flag.
     fn place_of(&self, error: &str) -> Option<usize> {
         let key = |name: &str| match self.form {
             Form::Json => format!("\"{name}\""),
-            // At the beginning of a line.
+            // Match the key only at the start of a line.
             Form::Toml => format!("\n{name} ="),
         };
         let quoted =

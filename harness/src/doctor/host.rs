@@ -1,39 +1,39 @@
-//! The settings of this machine that explain refusals. Nothing here decides whether something
-//! works: the probes do.
+//! Reads the host settings that can explain why a probe failed. Only the probes decide whether a
+//! feature works.
 
 use std::fs;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-/// What was read; `None` where this kernel has no such setting.
+/// Kernel and system settings of the host. A setting that this kernel lacks is `None`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Host {
     /// Release of the running kernel, for example `6.18.44`.
     pub kernel: String,
     /// Effective user id.
     pub euid: u32,
-    /// Which packages have which names.
+    /// Linux distribution family, which determines package names.
     pub distribution: Distribution,
-    /// `docker`, `podman`, `lxc`, `kubernetes` or another name, if this looks like a container.
+    /// Container engine (`docker`, `podman`, `lxc`, `kubernetes`, …), if one was detected.
     pub container: Option<String>,
-    /// True if a seccomp filter sits on this process (`Seccomp: 2` in /proc/self/status).
+    /// True if this process has a seccomp filter (`Seccomp: 2` in /proc/self/status).
     pub seccomp_filter: bool,
-    /// True if / is no mount point, as in a chroot: the kernel then refuses user namespaces.
+    /// True if / is not a mount point, as in a chroot, where the kernel refuses user namespaces.
     pub chrooted: bool,
     /// True if modules for this kernel are installed.
     pub has_modules: bool,
-    /// Places below /proc that something is mounted over.
+    /// Mount points that mask parts of /proc.
     pub covered_proc: Vec<String>,
     /// `kernel.apparmor_restrict_unprivileged_userns` (Ubuntu 23.10 and later).
     pub apparmor_restricts_userns: Option<u64>,
     /// `kernel.unprivileged_userns_clone` (older Debian, hardened kernels).
     pub unprivileged_userns_clone: Option<u64>,
-    /// `user.max_user_namespaces`.
+    /// Value of the sysctl `user.max_user_namespaces`.
     pub max_user_namespaces: Option<u64>,
-    /// `kernel.yama.ptrace_scope`.
+    /// Value of the sysctl `kernel.yama.ptrace_scope`.
     pub ptrace_scope: Option<u64>,
-    /// The path of this program, for a rule that names it.
+    /// Path of this executable, for use in suggested commands and AppArmor profiles.
     pub exe: String,
 }
 
@@ -41,23 +41,23 @@ pub struct Host {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Distribution {
-    /// Debian and derivatives but Ubuntu.
+    /// Debian and its derivatives, except Ubuntu.
     Debian,
     /// Ubuntu and derivatives.
     Ubuntu,
     /// Fedora, RHEL and derivatives.
     Fedora,
-    /// Alpine.
+    /// Alpine Linux.
     Alpine,
     /// Arch and derivatives.
     Arch,
-    /// Any other.
+    /// Any other distribution.
     #[default]
     Other,
 }
 
 impl Host {
-    /// Reads the settings; a file that cannot be read is a setting that this machine does not have.
+    /// Reads the host's settings. An unreadable file counts as an absent setting.
     pub fn read() -> Host {
         let status = text("/proc/self/status");
         let mounts = mount_points(&text("/proc/self/mountinfo"));
@@ -85,7 +85,7 @@ impl Host {
         }
     }
 
-    /// True if the effective user is root, here or in an inner user namespace.
+    /// Returns true if the effective user is root in the current user namespace.
     pub fn is_root(&self) -> bool {
         self.euid == 0
     }
@@ -99,13 +99,13 @@ fn number(path: &str) -> Option<u64> {
     text(path).trim().parse().ok()
 }
 
-/// The fifth field of every line (proc_pid_mountinfo(5)).
+/// Returns the mount point (fifth field) of each line; see proc_pid_mountinfo(5).
 fn mount_points(mountinfo: &str) -> Vec<String> {
     mountinfo.lines().filter_map(|line| line.split(' ').nth(4)).map(str::to_owned).collect()
 }
 
-/// binfmt_misc is an ordinary mount below /proc; it covers an empty folder, which the kernel
-/// allows.
+/// Returns true if a mount at `point` masks part of /proc. binfmt_misc is exempt, because the
+/// kernel allows mounts over that empty directory.
 fn is_covering_proc(point: &str) -> bool {
     point.starts_with("/proc/") && point != "/proc/sys/fs/binfmt_misc"
 }
@@ -130,12 +130,12 @@ fn distribution(os_release: &str) -> Distribution {
     names.split_whitespace().find_map(known).unwrap_or_default()
 }
 
-/// The inode of the first pid namespace (`PROC_PID_INIT_INO` in `include/linux/proc_ns.h`).
+/// Inode of the initial pid namespace (`PROC_PID_INIT_INO` in `include/linux/proc_ns.h`).
 const FIRST_PID_NAMESPACE: &str = "pid:[4026531836]";
 
-/// The marks that container engines leave: files of Docker and Podman, the variable of
-/// systemd-nspawn and LXC, the cgroup path. They count only outside the machine's first pid
-/// namespace: a virtual machine may well boot a root folder that was made for Docker.
+/// Detects a container engine from its marker files, environment variables or cgroup path. These
+/// are ignored in the initial pid namespace, because a VM may boot a root file system that was
+/// built for Docker.
 fn container() -> Option<String> {
     if fs::read_link("/proc/self/ns/pid")
         .is_ok_and(|namespace| namespace.as_os_str() == FIRST_PID_NAMESPACE)

@@ -1,28 +1,26 @@
-//! The catalogue of mechanisms: what each is for, and whether the main job (a run with partitions,
-//! kills and pauses) needs it.
+//! Lists the features that `squall doctor` checks, with the purpose of each and whether a basic run
+//! (partitions, kills and pauses) needs it.
 //!
-//! Main decision: one flat table in the order of the report. What is *absent*: how to probe
-//! (`probe/`) and how to mend (`mend.rs`).
+//! The table is in report order. The probes are in `probe/`, the suggested fixes in `remedy.rs`.
 
 use serde::{Deserialize, Serialize};
 
-/// How much the main job depends on a mechanism.
+/// Whether a basic run (partitions, kills and pauses) requires a feature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Need {
-    /// The main job cannot run without it.
+    /// A basic run is impossible without the feature.
     Required,
-    /// At least one way to a world of our own: a user namespace, or, as root, namespaces without
-    /// one.
+    /// One of the isolation methods is required: a user namespace or, for root, plain namespaces.
     OneForIsolation,
-    /// At least one way to cut links.
+    /// One of the methods of partitioning the network is required.
     OneForPartitions,
-    /// Something can do more with it; the main job runs without.
+    /// The feature enables extra capabilities; a basic run works without it.
     Optional,
 }
 
 impl Need {
-    /// The word the report prints.
+    /// Returns the label shown in the report.
     pub fn word(self) -> &'static str {
         match self {
             Need::Required => "required",
@@ -35,25 +33,25 @@ impl Need {
 
 macro_rules! catalogue {
     ($($(#[doc = $doc:literal])+ $variant:ident = $name:literal, $need:ident, $purpose:literal;)+) => {
-        /// A mechanism of the kernel or of this installation that runs build on.
+        /// A kernel feature or installed program that runs depend on.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Feature { $($(#[doc = $doc])+ $variant,)+ }
 
         impl Feature {
-            /// Every mechanism, in the order of the report.
+            /// All features, in report order.
             pub const ALL: &[Feature] = &[$(Feature::$variant,)+];
 
-            /// Its name in reports and on the command line of a probe child.
+            /// Returns the name used in reports and on the command line of a probe process.
             pub fn name(self) -> &'static str {
                 match self { $(Feature::$variant => $name,)+ }
             }
 
-            /// How much the main job depends on it.
+            /// Returns whether a basic run requires this feature.
             pub fn need(self) -> Need {
                 match self { $(Feature::$variant => Need::$need,)+ }
             }
 
-            /// What it is for, in a few words.
+            /// Returns a short description of what the feature is used for.
             pub fn purpose(self) -> &'static str {
                 match self { $(Feature::$variant => $purpose,)+ }
             }
@@ -62,63 +60,61 @@ macro_rules! catalogue {
 }
 
 catalogue! {
-    /// unshare(NEWUSER), id maps, and a mount inside: the whole of what AppArmor or seccomp may
-    /// refuse late.
+    /// unshare(NEWUSER), ID maps and a mount; AppArmor or seccomp may refuse any of these steps.
     UserNamespace = "user-namespace", OneForIsolation, "run in a sandbox, without changing the host";
-    /// Namespaces without a user namespace: root's fall-back.
+    /// Namespaces without a user namespace, the fallback for root.
     PlainNamespaces = "plain-namespaces", OneForIsolation, "a sandbox for the root user, without user namespaces";
-    /// Mount, uts and ipc namespaces, with a bind mount made inside.
+    /// Mount, UTS and IPC namespaces, tested with a bind mount.
     PrivateMounts = "private-mounts", Required, "mounts that only the run can see";
-    /// mount_setattr(AT_RECURSIVE, RDONLY), Linux 5.12.
+    /// Recursive read-only mounts: mount_setattr(AT_RECURSIVE, RDONLY), since Linux 5.12.
     ReadOnlyTree = "read-only-tree", Required, "stop nodes from writing to the host";
-    /// A tmpfs mounted inside.
+    /// Mounting a tmpfs inside the sandbox.
     Tmpfs = "tmpfs", Required, "private /tmp, /run and /dev/shm per node";
-    /// A pid namespace with a fresh /proc: masked /proc mounts of containers refuse the second
-    /// half.
+    /// A pid namespace with its own /proc. Containers that mask parts of /proc block the mount.
     PidNamespace = "pid-namespace", Required, "process cleanup when a run ends; a private /proc";
-    /// A network namespace with its loopback up.
+    /// A network namespace whose loopback interface can be brought up.
     NetworkNamespace = "network-namespace", Required, "a separate network for each node";
-    /// A veth pair whose peer is born in another namespace.
+    /// A veth pair whose peer is created in another network namespace.
     Veth = "veth", Required, "virtual network links that connect the nodes";
-    /// net.ipv4.ip_forward written inside.
+    /// Enabling net.ipv4.ip_forward inside the sandbox.
     Forwarding = "ip-forwarding", Required, "routing between nodes";
-    /// pidfd_open, pidfd_send_signal and poll, Linux 5.3.
+    /// Process file descriptors: pidfd_open, pidfd_send_signal and poll, since Linux 5.3.
     Pidfd = "pidfd", Required, "kill and pause the right process, even if a pid is reused";
-    /// `iptables-legacy-restore` loads a rule inside.
+    /// Loading a rule with `iptables-legacy-restore` inside the sandbox.
     IptablesLegacy = "iptables-legacy", OneForPartitions, "partitions by iptables rules (legacy)";
-    /// `iptables-nft-restore` loads a rule inside.
+    /// Loading a rule with `iptables-nft-restore` inside the sandbox.
     IptablesNft = "iptables-nft", OneForPartitions, "partitions by iptables rules (nft variant)";
-    /// A table, a forward chain and a drop rule by one netlink batch.
+    /// Creating an nftables table, forward chain and drop rule in one netlink batch.
     Nftables = "nftables", OneForPartitions, "partitions by nftables, without external tools";
-    /// Policy routing rules: a `blackhole` rule and a `goto` over it.
+    /// Policy routing: a `blackhole` rule and a `goto` rule that skips it.
     PolicyRules = "policy-rules", OneForPartitions, "partitions without netfilter or external tools";
-    /// A balancer's rules in the nat table, and its flow table flushed.
+    /// Load-balancing rules in the nat table, and flushing the conntrack table.
     Nat = "nat", Optional, "a load balancer in front of the nodes";
-    /// A VXLAN device with a peer, in an own network namespace.
+    /// A VXLAN device with a peer, in a private network namespace.
     Vxlan = "vxlan", Optional, "an overlay network between nodes";
-    /// The NFQUEUE target, and a queue bound to a socket.
+    /// The NFQUEUE iptables target, with a socket bound to the queue.
     Nfqueue = "nfqueue", Optional, "link faults on `--network kernel` if netem is missing";
-    /// A TUN interface with virtio headers in an own network namespace.
+    /// A TUN interface with virtio headers, in a private network namespace.
     Tun = "tun", Optional, "all link faults, on `--network switch`";
     /// The netem queueing discipline.
     Netem = "netem", Optional, "link faults on `--network kernel`";
-    /// The token bucket filter.
+    /// The token bucket filter qdisc.
     Tbf = "tbf", Optional, "bandwidth limits on `--network kernel`";
-    /// The hierarchical token bucket.
+    /// The hierarchical token bucket qdisc.
     Htb = "htb", Optional, "separate delay and bandwidth faults for each link";
     /// The classifier-action qdisc.
     Clsact = "clsact", Optional, "dropping packets with BPF";
-    /// A FUSE file system mounted inside, as far as it goes without a server.
+    /// Mounting a FUSE file system inside the sandbox (tested without a FUSE server).
     Fuse = "fuse", Optional, "disk faults: power loss, EIO, full disk, slow disk";
-    /// A child traced, stopped and read.
+    /// Tracing and stopping a child process and reading its state with ptrace.
     Ptrace = "ptrace", Optional, "wall-clock faults (hooks into each node at startup)";
-    /// A time namespace with another monotonic base.
+    /// A time namespace with a monotonic clock offset.
     TimeNamespace = "time-namespace", Optional, "a separate monotonic clock per node";
-    /// `newuidmap`, `newgidmap` and the numbers that they may map.
+    /// `newuidmap`, `newgidmap` and subordinate ID ranges for the current user.
     OtherUsers = "other-users", Optional, "images that start as root and switch to another user";
-    /// A version 1 cgroup made, joined and removed.
+    /// Creating, joining and removing a version 1 cgroup.
     CgroupV1 = "cgroup-v1", Optional, "CPU and memory limits, freezer (v1)";
-    /// A version 2 cgroup made, joined and removed.
+    /// Creating, joining and removing a version 2 cgroup.
     CgroupV2 = "cgroup-v2", Optional, "CPU and memory limits, freezer (v2)";
     /// The `linux.uml` binary.
     UserModeLinux = "user-mode-linux", Optional, "testing netem links in a User Mode Linux kernel";
@@ -127,7 +123,7 @@ catalogue! {
 }
 
 impl Feature {
-    /// The mechanism of that name, if the catalogue has one.
+    /// Returns the feature called `name`, or `None` if there is no such feature.
     pub fn from_name(name: &str) -> Option<Feature> {
         Feature::ALL.iter().copied().find(|mechanism| mechanism.name() == name)
     }

@@ -1,11 +1,10 @@
-//! From a failed probe and the settings of the machine to a reason and commands that are ready to
-//! paste. Pure.
+//! Derives a reason and ready-to-paste commands from a failed probe and the host's settings.
+//! Performs no I/O.
 //!
-//! Main decision: the failed step and its error number choose the branch, and a setting is named
-//! only if its value explains that failure. What is *absent*: advice that the caller already
-//! follows (no `sudo` for root, no "run as root" for root). Sources: the table "where it fails, and
-//! how to say so" of our fault study (Ubuntu: actions/runner-images #10443; containers: Docker
-//! manual, "Seccomp security profiles"), user_namespaces(7), namespaces(7).
+//! The failed step and its errno select the advice, and a setting is mentioned only if its value
+//! explains the failure. Root is never told to use `sudo` or to run as root. Sources: the table
+//! "where it fails, and how to say so" of our fault study (Ubuntu: actions/runner-images #10443;
+//! containers: Docker manual, "Seccomp security profiles"), user_namespaces(7), namespaces(7).
 
 use nix::errno::Errno;
 
@@ -15,20 +14,18 @@ use super::packages::{self, extra_module, modules, newer_kernel};
 use super::probe::{Failure, MOUNT_PROC, Stage};
 use super::report::Mend;
 
-/// Why a mechanism does not work, and what to do.
+/// The reason why a feature does not work, and the suggested remedies.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Explanation {
     pub(super) reason: String,
-    /// The mechanism whose failure kept this one from being tried: one cause, one mend, at that
-    /// one's line.
+    /// The failed feature that prevented testing this one. Remedies are listed only there.
     pub(super) blocked_by: Option<Feature>,
-    /// Empty if nothing known helps.
+    /// Suggested fixes; empty if none is known.
     pub(super) mends: Vec<Mend>,
 }
 
 const ROOT_NEEDS_NONE: &str = "or run as root, which does not need user namespaces";
 
-/// Explains one failure.
 pub(super) fn explain(mechanism: Feature, failure: &Failure, host: &Host) -> Explanation {
     if let Some(blocker) = blocker(mechanism, failure) {
         return Explanation {
@@ -58,7 +55,7 @@ fn blocker(mechanism: Feature, failure: &Failure) -> Option<Feature> {
         .then_some(Feature::PidNamespace)
 }
 
-/// What failed, the error's name and text, and what was said about it.
+/// Formats the failed step, the errno and any error message as one line.
 fn cause(failure: &Failure) -> String {
     let mut text = failure.step.clone();
     if let Some(errno) = failure.errno {
@@ -101,7 +98,7 @@ fn refused(mechanism: Feature, failure: &Failure, host: &Host) -> Vec<Mend> {
              not need them",
             host,
         ),
-        // Only a fall-back: what helps stands at the user namespace.
+        // This is only a fallback; the remedies are listed under the user namespace feature.
         Feature::PlainNamespaces => Vec::new(),
         Feature::PidNamespace if failure.step == MOUNT_PROC && forbidden => covered_proc(host),
         Feature::Tun if forbidden => device("/dev/net/tun", host),
@@ -152,7 +149,7 @@ fn refused(mechanism: Feature, failure: &Failure, host: &Host) -> Vec<Mend> {
     }
 }
 
-/// `unshare(NEWNET)` is about `net`.
+/// Returns the namespace type that an `unshare` step creates: `net` for `unshare(NEWNET)`.
 fn namespace_kind(step: &str) -> Option<&'static str> {
     match step {
         "unshare(NEWUSER)" => Some("user"),
@@ -166,7 +163,8 @@ fn namespace_kind(step: &str) -> Option<&'static str> {
     }
 }
 
-/// 15 000: what distributions with a limit of their own allow; a run takes a few dozen.
+/// Suggests raising the namespace limit to 15 000, a value that distributions use. A run needs a
+/// few dozen namespaces.
 fn namespace_limit(kind: &str, host: &Host) -> Mend {
     let setting = format!("user.max_{kind}_namespaces");
     let why = match host.max_user_namespaces {
@@ -176,7 +174,7 @@ fn namespace_limit(kind: &str, host: &Host) -> Mend {
     mend(why, sudo(&format!("sysctl -w {setting}=15000"), host))
 }
 
-/// Every setting that is known to refuse a user namespace and is set here.
+/// Returns a remedy for each host setting that is known to block user namespaces.
 fn user_namespace(host: &Host) -> Vec<Mend> {
     let mut mends = Vec::new();
     if host.apparmor_restricts_userns.is_some_and(|value| value != 0) && !host.is_root() {
@@ -218,8 +216,8 @@ fn user_namespace(host: &Host) -> Vec<Mend> {
     mends
 }
 
-/// A profile that lifts the restriction for this program only. Left out if its path would need
-/// quoting.
+/// Suggests an AppArmor profile that lifts the restriction for this executable only. Returns `None`
+/// if the executable's path would need quoting.
 fn apparmor_profile(host: &Host) -> Option<Mend> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "/._-+".contains(c);
     if host.exe.is_empty() || !host.exe.chars().all(plain) {
@@ -270,13 +268,13 @@ fn engine(host: &Host) -> &'static str {
     if host.container.as_deref() == Some("podman") { "podman" } else { "docker" }
 }
 
-/// What makes an engine leave /proc whole.
+/// Returns the `--security-opt` value that stops the container engine from masking /proc.
 fn unmask(host: &Host) -> &'static str {
     if engine(host) == "podman" { "unmask=ALL" } else { "systempaths=unconfined" }
 }
 
-/// A fresh /proc is refused while parts of the one in sight are covered: it would show what the
-/// cover hides (mount_namespaces(7)).
+/// Suggests unmasking /proc. The kernel refuses a new /proc mount while parts of the current one
+/// are masked, as it would reveal them (mount_namespaces(7)).
 fn covered_proc(host: &Host) -> Vec<Mend> {
     if host.container.is_some() {
         let why =
@@ -348,7 +346,7 @@ fn cgroup(mechanism: Feature, failure: &Failure, forbidden: bool, host: &Host) -
     as_root("only root can use cgroup v1", host)
 }
 
-/// The command, with `sudo` unless that is us.
+/// Prefixes `command` with `sudo` unless the current user is root.
 pub(super) fn sudo(command: &str, host: &Host) -> String {
     if host.is_root() { command.to_owned() } else { format!("sudo {command}") }
 }

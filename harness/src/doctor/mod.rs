@@ -1,24 +1,22 @@
-//! `squall doctor`: what this machine lets us do, found out by doing it, and what to type where it
-//! does not.
+//! Implements `squall doctor`, which finds out which mechanisms this machine supports by trying
+//! them, and suggests commands to enable the missing ones.
 //!
-//! Main decision: a probe performs the mechanism (a namespace, a mount, a rule, a signal) in a
-//! child process of its own, under a time limit, and undoes it by ending. Reading a configuration
-//! is never a probe: Ubuntu's AppArmor lets `unshare` succeed and takes the capabilities
-//! afterwards, container profiles refuse what the kernel offers. Settings are read only afterwards,
-//! to explain a refusal. The decision not taken was to probe inside the program itself: entering a
-//! namespace cannot be undone, and a hanging mount would hang the run.
+//! A probe exercises its mechanism (a namespace, a mount, a rule, a signal) in a child process with
+//! a time limit, and undoes it by exiting. Probing in this process would not work: entering a
+//! namespace cannot be undone, and a hung mount would hang the run. Reading the configuration is no
+//! substitute either, since Ubuntu's AppArmor lets `unshare` succeed and then drops the
+//! capabilities, and container profiles deny what the kernel offers. Settings are only read
+//! afterwards, to explain a failure.
 //!
-//! The map:
-//!
-//! | file | holds |
+//! | File | Contents |
 //! |---|---|
-//! | `mechanism.rs` | the catalogue: every mechanism, what it is for, whether the main job needs it |
-//! | `probe/` | one small function per mechanism; runs in the child |
-//! | `supervise.rs` | the parent's side: a few children at a time, each with a time limit |
-//! | `host.rs` | the settings of this machine that explain refusals |
-//! | `mend.rs`, `packages.rs` | failure and settings in, reason and ready command out; pure |
-//! | `report.rs` | the answer, as stored in every run (`doctor.json`) |
-//! | `render.rs` | the answer as text |
+//! | `feature.rs` | the catalogue of mechanisms, their purpose, and whether runs require them |
+//! | `probe/` | one small function per mechanism, run in the child |
+//! | `supervise.rs` | the parent's side: runs a few children at a time, each with a time limit |
+//! | `host.rs` | the machine settings that explain failures |
+//! | `remedy.rs`, `packages.rs` | pure functions from a failure and settings to a reason and a fix |
+//! | `report.rs` | the result, as stored with every run (`doctor.json`) |
+//! | `render.rs` | the result as text |
 
 mod host;
 mod mechanism;
@@ -42,13 +40,13 @@ use squall_nemeses::links::Abilities;
 
 use crate::codec;
 
-/// Probes every mechanism of the catalogue and explains what failed. Blocks for well under a second
-/// on an idle machine; the bound is the number of mechanisms / `options.n_parallel` times the
-/// limit.
+/// Probes every mechanism in the catalogue and explains the failures. Takes well under a second on
+/// an idle machine, and at most the time limit times the number of mechanisms divided by
+/// `options.n_parallel`.
 ///
-/// Starts no thread, so it may be called before the sandbox is entered. Call it outside the
-/// sandbox: inside, it would describe the sandbox. Nothing stays behind: each probe's namespaces
-/// end with its process, and its cgroup is removed even if it had to be killed.
+/// Starts no thread, so it may be called before the sandbox is entered. Inside the sandbox, it
+/// would describe the sandbox instead. Leaves nothing behind: each probe's namespaces end with its
+/// process, and its cgroup is removed even if it had to be killed.
 pub fn examine(options: &Options) -> Report {
     let started = Instant::now();
     let host = Host::read();
@@ -61,8 +59,8 @@ pub fn examine(options: &Options) -> Report {
     report::conclude(host, findings, started.elapsed())
 }
 
-/// What to type so that a mechanism works on this machine; `None` if it does, or if nothing known
-/// helps.
+/// Returns the command that would enable `mechanism` on this machine, or `None` if it already works
+/// or no remedy is known.
 pub fn command_for(mechanism: Feature, options: &Options) -> Option<String> {
     match supervise::run_one(mechanism.name(), options) {
         ProbeOutcome::Works { .. } => None,
@@ -73,10 +71,10 @@ pub fn command_for(mechanism: Feature, options: &Options) -> Option<String> {
     }
 }
 
-/// What the kernel's network can do to links on this machine, tried as a run would.
+/// Probes which link faults the kernel network supports on this machine, in the same way as a run.
 ///
 /// # Errors
-/// Says what refuses, if links cannot even be cut.
+/// Returns the reason if links cannot even be cut.
 pub fn link_abilities(options: &Options) -> Result<Abilities, String> {
     match supervise::run_one(probe::LINKS, options) {
         ProbeOutcome::Works { detail } => codec::from_json(&detail).map_err(|error| {

@@ -1,12 +1,12 @@
-//! Mends that install or load something: packages per distribution, kernel modules, device files.
-//! Pure.
+//! Builds the remedies that install a package, load a kernel module or create a device file.
+//! Performs no I/O.
 
 use super::host::{Distribution, Host};
 use super::mechanism::Feature;
 use super::mend::{device, mend, sudo};
 use super::report::Mend;
 
-/// What brings a program or device file that is not there.
+/// Suggests how to install the missing program or device file that `feature` needs.
 pub(super) fn absent(mechanism: Feature, host: &Host) -> Vec<Mend> {
     let (why, packages, elsewhere) = match mechanism {
         Feature::IptablesLegacy | Feature::IptablesNft | Feature::Nfqueue => {
@@ -101,7 +101,7 @@ fn install(packages: &Packages, host: &Host) -> Option<String> {
     (!package.is_empty()).then(|| sudo(&format!("{tool} {package}"), host))
 }
 
-/// A mechanism that came with a later kernel.
+/// Suggests a kernel upgrade for a feature that was added in Linux version `since`.
 pub(super) fn newer_kernel(what: &str, since: &str, host: &Host) -> Vec<Mend> {
     vec![mend(
         format!("{what} need Linux {since} or later; this is Linux {}", host.kernel),
@@ -109,7 +109,7 @@ pub(super) fn newer_kernel(what: &str, since: &str, host: &Host) -> Vec<Mend> {
     )]
 }
 
-/// The module is part of every distribution's base kernel and only has to be loaded.
+/// Suggests loading kernel modules that every distribution ships with its base kernel.
 pub(super) fn modules(option: &str, names: &[&str], host: &Host) -> Vec<Mend> {
     if host.has_modules || host.container.is_some() {
         let place = if host.container.is_some() { " (on the container's host)" } else { "" };
@@ -124,7 +124,8 @@ pub(super) fn modules(option: &str, names: &[&str], host: &Host) -> Vec<Mend> {
     )]
 }
 
-/// The module may be in a package of its own (actions/runner-images #7587, chaos-mesh #1389).
+/// Suggests loading a kernel module that may be in a separate package (actions/runner-images #7587,
+/// chaos-mesh #1389).
 pub(super) fn extra_module(option: &str, name: &str, host: &Host) -> Vec<Mend> {
     if !host.has_modules && host.container.is_none() {
         return modules(option, &[name], host);
@@ -147,7 +148,7 @@ pub(super) fn extra_module(option: &str, name: &str, host: &Host) -> Vec<Mend> {
     }
 }
 
-/// The package that holds a program, per family; empty where there is none.
+/// Name of a program's package in each distribution family; empty if it is not packaged.
 struct Packages {
     debian: &'static str,
     ubuntu: &'static str,

@@ -1,11 +1,11 @@
-//! The report as text: the answer first, one line per mechanism, then what to type. Plain: it reads
-//! the same without colour.
+//! Renders the doctor's report as plain text: the overall result, one line per feature, then the
+//! suggested commands. It uses no colour.
 
 use std::fmt::Write;
 
 use super::report::{Finding, Mend, Report};
 
-/// The whole text, with a line end after every line.
+/// Returns the report as text, with a newline after every line.
 pub fn render(report: &Report) -> String {
     let mut text = String::new();
     write(&mut text, report).expect("writing to a string cannot fail");
@@ -61,7 +61,7 @@ fn width<'a>(findings: &'a [Finding], column: impl Fn(&'a Finding) -> &'a str) -
     findings.iter().map(|finding| column(finding).chars().count()).max().unwrap_or(0)
 }
 
-/// Each mend once, with all the mechanisms that it serves.
+/// Writes each distinct remedy once, with all the features that it fixes.
 fn mends(text: &mut String, findings: &[Finding]) -> std::fmt::Result {
     let mut distinct: Vec<(&Mend, Vec<&str>)> = Vec::new();
     for finding in findings {

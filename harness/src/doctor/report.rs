@@ -1,8 +1,8 @@
-//! The answer of the doctor: one finding per mechanism, and whether the main job can run.
+//! Defines the report of `squall doctor`: one finding per feature, and whether a basic run is
+//! possible.
 //!
-//! Main decision: plain data with a fixed field order and findings in the catalogue's order, so
-//! that two reports can be compared by `diff`. Names are strings, so that a report of a newer
-//! version still reads.
+//! Fields and findings have a fixed order, so that two reports can be compared with `diff`. Feature
+//! names are strings, so that a report from a newer version can still be parsed.
 
 use std::time::Duration;
 
@@ -14,67 +14,66 @@ use super::mend::{self, Explanation};
 use super::probe::ProbeOutcome;
 use super::supervise::Answer;
 
-/// What the machine can do, as printed by `squall doctor --json` and stored in every run.
+/// The host's capabilities, as printed by `squall doctor --json` and stored with every run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// Version of this format.
+    /// Version of the report format.
     pub squall_doctor: u32,
-    /// True if a run with partitions, kills and pauses is possible here.
+    /// True if this host supports a run with partitions, kills and pauses.
     pub can_run: bool,
-    /// What stands in the way, as names of mechanisms; alternatives are joined by ` or `. Empty if
-    /// `can_run`.
+    /// Names of the missing features, with alternatives joined by ` or `. Empty if `can_run`.
     pub missing: Vec<String>,
-    /// The settings of the machine that explain refusals.
+    /// Host settings that can explain probe failures.
     pub host: Host,
-    /// One per mechanism, in the catalogue's order.
+    /// One finding per feature, in the order of `Feature::ALL`.
     pub findings: Vec<Finding>,
-    /// How long the examination took, in ms.
+    /// Time taken by all probes, in ms.
     pub took_ms: u64,
 }
 
-/// One line of the report.
+/// The probe result for one feature, shown as one line of the report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
-    /// The mechanism's name.
+    /// Name of the feature.
     pub mechanism: String,
-    /// True if doing it worked.
+    /// True if the probe succeeded.
     pub works: bool,
-    /// How much the main job depends on it.
+    /// Whether a basic run requires the feature.
     pub need: Need,
-    /// What it is for.
+    /// Short description of what the feature is used for.
     pub purpose: String,
-    /// What was found: the variant, controllers, version; or, if it does not work, the reason.
+    /// The variant, controllers or version found, or else the reason for the failure.
     pub detail: String,
-    /// The mechanism whose failure kept this one from being tried.
+    /// The failed feature that prevented testing this one.
     pub blocked_by: Option<String>,
-    /// What to do about it; empty if it works or nothing helps.
+    /// Suggested fixes; empty if the feature works or no fix is known.
     pub mends: Vec<Mend>,
-    /// How long the probe took, in ms.
+    /// Duration of the probe, in ms.
     pub took_ms: u64,
 }
 
-/// One way to make a mechanism work.
+/// A suggested fix for a feature that does not work.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mend {
-    /// Why this helps, in one line.
+    /// One-line explanation of why the command helps.
     pub why: String,
-    /// What to type, ready to paste.
+    /// Shell command, ready to paste.
     pub command: String,
 }
 
 impl Report {
-    /// True if the mechanism was probed and works.
+    /// Returns true if `feature` was probed and works.
     pub fn works(&self, mechanism: Feature) -> bool {
         self.finding(mechanism).is_some_and(|finding| finding.works)
     }
 
-    /// The finding of one mechanism; none if the report comes from a version that did not know it.
+    /// Returns the finding for `feature`, or `None` if the report predates that feature.
     pub fn finding(&self, mechanism: Feature) -> Option<&Finding> {
         self.findings.iter().find(|finding| finding.mechanism == mechanism.name())
     }
 
-    /// The exit code of `squall doctor`: 0, or 255 if the main job cannot run (architecture.md
-    /// section 4).
+    /// Returns the exit code of `squall doctor`: 0, or 255 if a basic run is impossible
+    /// (architecture.md section 4).
     pub fn exit_code(&self) -> u8 {
         if self.can_run { 0 } else { 255 }
     }
@@ -101,7 +100,7 @@ pub(super) fn finding(mechanism: Feature, answer: Answer, host: &Host) -> Findin
 
 pub(super) fn conclude(host: Host, findings: Vec<Finding>, took: Duration) -> Report {
     let all = missing(&findings, |_| false);
-    // What was not tried because of another one that does not work is left to that other one.
+    // Omit features that went untested because of another failure; report only that root cause.
     let fails =
         |name: &str| findings.iter().any(|finding| finding.mechanism == name && !finding.works);
     let causes = missing(&findings, |finding| finding.blocked_by.as_deref().is_some_and(fails));
@@ -115,8 +114,8 @@ pub(super) fn conclude(host: Host, findings: Vec<Finding>, took: Duration) -> Re
     }
 }
 
-/// Every required mechanism must work, and one of each group of alternatives, but for those that
-/// are `excused`.
+/// Returns the failed required features, and the groups of alternatives in which none works.
+/// Findings for which `excused` is true count as working.
 fn missing(findings: &[Finding], excused: impl Fn(&Finding) -> bool) -> Vec<String> {
     let mut missing = Vec::new();
     for group in [Need::OneForIsolation, Need::OneForPartitions] {

@@ -1,8 +1,8 @@
-//! The parent's side: probe children, a few at a time, each with a time limit.
+//! Runs the probes as child processes, a few at a time, each with a time limit.
 //!
-//! Main decision: one thread and one `poll` for all children. The decision not taken was a thread
-//! per child: the caller may have to enter a user namespace next, which the kernel refuses to a
-//! process with threads, and a joined thread can still be on its way out.
+//! One thread polls all children. There is no thread per child, because the caller may enter a user
+//! namespace next, which the kernel refuses to a multi-threaded process, and even a joined thread
+//! may not have fully exited.
 
 use std::collections::VecDeque;
 use std::io::Read;
@@ -19,22 +19,22 @@ use super::mechanism::Feature;
 use super::probe::{Failure, ProbeOutcome, Stage, sweep};
 use crate::codec;
 
-/// How to run the probe children.
+/// Options for running the probe processes.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The program that answers `<args> <probe name>` with one [`ProbeOutcome`] as JSON on stdout.
+    /// Program that, when run with `<args> <probe name>`, prints a [`ProbeOutcome`] as JSON.
     pub exe: PathBuf,
     /// The arguments before the probe's name.
     pub args: Vec<String>,
-    /// How long one probe may take.
+    /// Time limit for each probe.
     pub limit: Duration,
-    /// How many run at the same time; at least one.
+    /// Number of probes that run concurrently; 0 is treated as 1.
     pub n_parallel: usize,
 }
 
 impl Default for Options {
-    /// This program with the hidden verb `__probe`; 3 s each (they take milliseconds: a hang is a
-    /// hang); four at a time.
+    /// Runs this executable's hidden `__probe` subcommand, four probes at a time. A probe takes
+    /// milliseconds, so 3 s means that it hangs.
     fn default() -> Options {
         Options {
             exe: PathBuf::from("/proc/self/exe"),
@@ -45,20 +45,19 @@ impl Default for Options {
     }
 }
 
-/// What came back from one probe child.
+/// Outcome and duration of one probe process.
 pub(super) struct Answer {
     pub(super) outcome: ProbeOutcome,
     pub(super) took: Duration,
 }
 
-/// 64 KiB of stdout and of stderr are kept; an answer has a few hundred bytes.
+/// Limit on the captured stdout and stderr, each. A normal result has a few hundred bytes.
 const KEPT_BYTES_MAX: usize = 64 * 1024;
 
-/// 200 ms: a killed process is gone in a few; one that is not hangs in the kernel and must not hang
-/// us.
+/// Time to wait for a killed child. One that takes longer is stuck in the kernel and is abandoned.
 const REAPED_WITHIN: Duration = Duration::from_millis(200);
 
-/// Runs every probe of the catalogue; answers in its order.
+/// Runs the probe of every feature and returns the results in the order of `Feature::ALL`.
 pub(super) fn run_all(options: &Options) -> Vec<Answer> {
     let mut waiting: VecDeque<(usize, Feature)> =
         Feature::ALL.iter().copied().enumerate().collect();
@@ -88,7 +87,7 @@ pub(super) fn run_all(options: &Options) -> Vec<Answer> {
         .collect()
 }
 
-/// Runs one probe, by its name.
+/// Runs the probe called `name` in a child process.
 pub(super) fn run_one(name: &'static str, options: &Options) -> ProbeOutcome {
     let mut child = match Running::start(0, name, options) {
         Ok(child) => child,
@@ -100,7 +99,7 @@ pub(super) fn run_one(name: &'static str, options: &Options) -> ProbeOutcome {
     child.finish().outcome
 }
 
-/// Reads what the children wrote, or returns at the nearest deadline.
+/// Waits for output from any child and reads it, or returns at the earliest deadline.
 fn wait_for_news(running: &mut [Running]) {
     let Some(nearest) = running.iter().map(|child| child.deadline).min() else {
         return;
@@ -114,7 +113,7 @@ fn wait_for_news(running: &mut [Running]) {
         .filter_map(|stream| stream.pipe.as_ref())
         .map(|pipe| PollFd::new(pipe, PollFlags::IN))
         .collect();
-    // An interrupted poll is no news; the loop comes back.
+    // If the poll is interrupted, the caller's loop retries.
     if poll(&mut polled, Some(&limit)).is_err() {
         return;
     }
@@ -131,12 +130,12 @@ fn wait_for_news(running: &mut [Running]) {
     }
 }
 
-/// One probe child.
+/// A running probe process.
 struct Running {
     index: usize,
     name: &'static str,
     child: Child,
-    /// stdout and stderr.
+    /// Captured stdout and stderr.
     streams: [Stream; 2],
     started: Instant,
     deadline: Instant,
@@ -151,7 +150,7 @@ impl Running {
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
-            // A group of its own, so that a timed-out probe ends with everything that it started.
+            // Use a new process group, so that a timeout also kills the probe's descendants.
             .process_group(0)
             .spawn();
         let mut child = spawned.map_err(|error| Answer {
@@ -173,7 +172,7 @@ impl Running {
         })
     }
 
-    /// Both ends closed: the child is exiting or gone.
+    /// Returns true once stdout and stderr are both closed, which means that the child is exiting.
     fn is_done(&self) -> bool {
         self.streams.iter().all(|stream| stream.pipe.is_none())
     }
@@ -201,11 +200,11 @@ impl Running {
         Answer { outcome, took }
     }
 
-    /// Ends the whole group and reaps the child; says how it ended. A process that is exiting
-    /// already keeps its own exit status.
+    /// Kills the process group, reaps the child and describes its exit status. A child that is
+    /// already exiting keeps its own status.
     fn end(&mut self) -> String {
         if let Some(group) = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw) {
-            // It fails only if nobody is left.
+            // This fails only if the group has no processes left.
             let _ = kill_process_group(group, Signal::KILL);
         }
         let started = Instant::now();
@@ -222,7 +221,7 @@ impl Running {
     }
 }
 
-/// One pipe from a child, and what came through it.
+/// A pipe from a child process and the bytes read from it so far.
 struct Stream {
     pipe: Option<std::fs::File>,
     bytes: Vec<u8>,
@@ -233,8 +232,8 @@ impl Stream {
         Stream { pipe: pipe.map(std::fs::File::from), bytes: Vec::new() }
     }
 
-    /// One read of a pipe that is ready; what exceeds the bound is read and dropped, so that the
-    /// child never blocks.
+    /// Reads once from a ready pipe. Output beyond the limit is discarded, so the child never
+    /// blocks.
     fn read(&mut self) {
         let Some(pipe) = &mut self.pipe else { return };
         let mut chunk = [0; 4096];
@@ -258,7 +257,7 @@ fn no_answer(mut failure: Failure) -> ProbeOutcome {
     ProbeOutcome::Fails(failure)
 }
 
-/// The last line that a failed child wrote, without control characters.
+/// Returns the last non-empty line of a child's output, without control characters.
 fn last_line(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
     let line = text.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("no output");
@@ -269,7 +268,7 @@ fn last_line(bytes: &[u8]) -> String {
 mod tests {
     use super::*;
 
-    /// Runs every probe as that shell script, all at once.
+    /// Runs `script` in place of every probe, all concurrently.
     fn run_script(script: &str, limit_ms: u64) -> Vec<Answer> {
         run_all(&Options {
             exe: PathBuf::from("/bin/sh"),
@@ -321,7 +320,7 @@ mod tests {
         }
     }
 
-    /// A killed process is gone, or a zombie that its new parent has not looked at yet.
+    /// Waits until process `pid` is gone or is an unreaped zombie.
     fn wait_until_dead(pid: &str) {
         let deadline = Instant::now() + Duration::from_secs(10);
         while std::fs::read_to_string(format!("/proc/{pid}/stat"))

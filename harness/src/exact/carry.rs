@@ -1,6 +1,6 @@
-//! A saved machine as one file in the folder of a run, for another computer.
+//! Packs a VM snapshot into one file, so that a run can be replayed on another host.
 //!
-//! Memory is kept in parts, and those that hold zeros are left out.
+//! The RAM is stored in 1 MiB chunks, and chunks that are all zeros are omitted.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};
@@ -17,13 +17,13 @@ use super::machine::MEMORY_MIB;
 
 const PART: usize = 1 << 20;
 
-/// Prefix of the names of parts: `ram-17` is the 18th.
+/// Prefix of the RAM chunks' file names, which are numbered from 0 (`ram-17`).
 const RAM: &str = "ram-";
 
-/// The other files of a saved machine.
+/// The files of a snapshot other than its RAM.
 const OTHERS: [&str; 4] = ["devices", "kernel", "nothing", "machine.json"];
 
-/// Writes the saved machine in `from` into the file `to`.
+/// Archives the snapshot directory `from` into the file `to`.
 pub(super) fn pack(from: &Path, to: &Path) -> Result<()> {
     let write = || -> io::Result<()> {
         let out = GzEncoder::new(BufWriter::new(File::create(to)?), Compression::fast());
@@ -38,7 +38,7 @@ pub(super) fn pack(from: &Path, to: &Path) -> Result<()> {
     write().with_context(|| format!("cannot archive the VM snapshot to {}", to.display()))
 }
 
-/// Copies the saved machine in `from` into the folder `to`.
+/// Copies the snapshot directory `from` into the directory `to`, keeping the RAM file sparse.
 pub(super) fn copy(from: &Path, to: &Path) -> Result<()> {
     let copy = || -> io::Result<()> {
         for name in OTHERS {
@@ -51,7 +51,7 @@ pub(super) fn copy(from: &Path, to: &Path) -> Result<()> {
     copy().with_context(|| format!("cannot copy the VM snapshot to {}", to.display()))
 }
 
-/// The parts of a memory that hold something.
+/// Calls `visit` with the index and bytes of each RAM chunk that is not all zeros.
 fn each_part(ram: &File, take: &mut dyn FnMut(u64, &[u8]) -> io::Result<()>) -> io::Result<()> {
     let (mut part, zeros) = (vec![0; PART], vec![0; PART]);
     for number in 0..u64::from(MEMORY_MIB) {
@@ -70,7 +70,7 @@ fn add(archive: &mut Builder<impl Write>, name: &str, bytes: &[u8]) -> io::Resul
     archive.append_data(&mut header, name, bytes)
 }
 
-/// Unpacks such a file into the new folder `to`. Only names that are known are written.
+/// Extracts a snapshot archive into the new directory `to`. Rejects unexpected file names.
 pub(super) fn unpack(from: &Path, to: &Path) -> Result<()> {
     fs::create_dir_all(to).with_context(|| format!("cannot create {}", to.display()))?;
     let file = File::open(from).with_context(|| format!("cannot open {}", from.display()))?;

@@ -1,5 +1,5 @@
-//! An empty disk image, in which QEMU keeps the state of the machine's devices. It is written here,
-//! so that one package is enough (qemu/docs/interop/qcow2.txt, version 2).
+//! Writes the empty qcow2 image in which QEMU saves the VM's device state, so that `qemu-img` need
+//! not be installed (qemu/docs/interop/qcow2.txt, version 2).
 
 use std::fs;
 use std::io;
@@ -7,7 +7,7 @@ use std::path::Path;
 
 const CLUSTER: usize = 1 << 16;
 
-/// Writes an image of one cluster: header, table of counts, counts, and an empty table of data.
+/// Writes an empty one-cluster disk: header, refcount table, refcount block and L1 table.
 pub(super) fn write(path: &Path) -> io::Result<()> {
     let mut bytes = vec![0; 4 * CLUSTER];
     let (counts_table, counts, data) = (CLUSTER as u64, 2 * CLUSTER as u64, 3 * CLUSTER as u64);
@@ -30,7 +30,7 @@ pub(super) fn write(path: &Path) -> io::Result<()> {
     }
     bytes[CLUSTER..CLUSTER + 8].copy_from_slice(&counts.to_be_bytes());
     for cluster in 0..4 {
-        // Each of the four clusters is used once.
+        // Each of the file's four clusters has a refcount of 1.
         bytes[2 * CLUSTER + 2 * cluster + 1] = 1;
     }
     fs::write(path, bytes)

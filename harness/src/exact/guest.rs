@@ -1,5 +1,5 @@
-//! The inside of the emulated machine: its first process, which gets ready, is saved, and then runs
-//! `squall run` as it was told.
+//! Implements the init process of the VM. It sets up the guest, pauses for the snapshot, and then
+//! runs `squall run` with the job that the host supplies.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -18,50 +18,50 @@ use super::port;
 use crate::codec;
 use crate::supervise::spawn_unblocked;
 
-/// The file with the [`Orders`], as QEMU names it.
+/// Name of the `fw_cfg` file that holds the [`GuestJob`].
 pub(super) const ORDERS: &str = "opt/squall/orders";
 
-/// The number of the future that follows a saved moment: 0 for the one that was recorded.
+/// Name of the `fw_cfg` file that holds the branch number; 0 is the original recording.
 pub(super) const BRANCH: &str = "opt/squall/branch";
 
-/// The branch in which nothing goes on: all files of the run are collected at that moment.
+/// Special branch number that ends the run at once and collects all of its files.
 pub(super) const LOOK: u32 = u32::MAX;
 
-/// How often the inside says where it is, and looks which branch this is.
+/// Interval at which the guest reports its time and polls the branch number.
 const TICK: Duration = Duration::from_millis(100);
 
-/// Folder of the modules that are loaded, in the order of their names.
+/// Directory of the kernel modules to load, in file name order.
 pub(super) const MODULES: &str = "/squall/modules";
 
-/// Where the run happens.
+/// Working directory of the run inside the guest.
 const WORK: &str = "/job";
 
-/// Words by which the inside tells the outside where it is.
+/// Prefixes of the status lines that the guest sends to the host.
 pub(super) const READY: &str = "ready";
 pub(super) const AT: &str = "at ";
 pub(super) const LEFT: &str = "left ";
 pub(super) const FAILED: &str = "failed ";
 
-/// Nodes' data and disks stay inside: they are large, and no judge reads them.
+/// Node directories omitted from the results, because they are large and no checker reads them.
 const LEFT_OUT: [&str; 2] = ["data", "disks"];
 
-/// What the run said, in the archive of what it left.
+/// Name of the run's captured stdout and stderr in the result archive.
 pub(super) const SAID: &str = "said.txt";
 
-/// What is to be done inside.
+/// The Squall command to run inside the VM, with its inputs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Orders {
-    /// Words after `squall`.
+    /// Command-line arguments after `squall`.
     pub(crate) words: Vec<String>,
-    /// What it reads from its standard input: a plan.
+    /// The plan, passed on standard input.
     pub(crate) plan: String,
-    /// `PATH`.
+    /// Value of the `PATH` variable.
     pub(crate) path: String,
-    /// Where the kernel's random numbers begin.
+    /// Seed for the guest kernel's random number generator.
     pub(crate) seed: u64,
 }
 
-/// Never returns: the machine is stopped when all is done.
+/// Runs the guest's init process. The second stage never returns; it stops the VM when done.
 pub(crate) fn live(second: bool) -> Result<u8> {
     if !second {
         return begin_anew();
@@ -80,8 +80,8 @@ pub(crate) fn live(second: bool) -> Result<u8> {
     }
 }
 
-/// The first root of a machine cannot be left or moved, which sandboxes need. So it is mounted on
-/// itself, and all begins anew there.
+/// Bind-mounts the root over itself and re-executes init there. Sandboxes must be able to move the
+/// root mount, which the initial rootfs does not allow.
 fn begin_anew() -> Result<u8> {
     fs::create_dir_all("/new").context("cannot create /new")?;
     mount::mount_bind_recursive("/", "/new")
@@ -115,7 +115,7 @@ fn get_ready() -> Result<()> {
         .context("cannot list the kernel modules")?;
     modules.sort();
     for module in modules {
-        // What cannot be loaded is missing for some fault, which then says so.
+        // A module that fails to load is not fatal: a fault that needs it reports the problem.
         let file =
             File::open(&module).with_context(|| format!("cannot open {}", module.display()))?;
         if let Err(error) = port::load(&file) {
@@ -126,7 +126,7 @@ fn get_ready() -> Result<()> {
     let mut netlink = Netlink::open().context("cannot open a netlink socket")?;
     let loopback = netlink.index("lo").context("cannot find the loopback interface")?;
     netlink.set_link(loopback, true).context("cannot bring up the loopback interface")?;
-    // The first start of a program costs most, and is in the saved state then.
+    // Run the program once, so that the cost of its first start is paid before the snapshot.
     Command::new("/init")
         .arg("--version")
         .stdout(Stdio::null())
@@ -135,7 +135,7 @@ fn get_ready() -> Result<()> {
     Ok(())
 }
 
-/// The part that comes after the saved state, once for each run.
+/// Runs the job and sends its results to the host. Executes after the snapshot, once per run.
 fn work() -> Result<()> {
     let orders = port::file(ORDERS).context("the VM was started without run parameters")?;
     let orders: Orders = codec::from_bytes(&orders).context("cannot read the run parameters")?;
@@ -174,11 +174,11 @@ fn branch() -> u32 {
     number.unwrap_or_default()
 }
 
-/// Keeps the processor busy for some milliseconds, others for each branch and each time: so every
-/// branch goes another way.
+/// Spins for up to 15 ms, depending on the branch and the call count, so that each branch is
+/// scheduled differently.
 fn shake(branch: u32, shakes: &mut u32) {
     if *shakes == 0 {
-        // Without it the branch still goes another way.
+        // Ignore errors: the branch diverges even without reseeding.
         let _ = port::mix(branch.into());
     }
     *shakes += 1;
@@ -189,24 +189,24 @@ fn shake(branch: u32, shakes: &mut u32) {
     }
 }
 
-/// The clock of histories, in milliseconds.
+/// Returns the monotonic clock, which histories also use, in milliseconds.
 fn now_ms() -> i64 {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     now.tv_sec * 1_000 + now.tv_nsec / 1_000_000
 }
 
-/// Hands all that the run left to the outside, without these folders of the nodes.
+/// Sends the run's result files to the host, omitting directories named in `excluded`.
 fn leave(began: Instant, left_out: &[&str]) -> Result<()> {
     let left = archive(left_out).context("cannot collect the run's result files")?;
     let took_ms = began.elapsed().as_millis();
-    // The outside reads it from our memory, as soon as the machine stands.
+    // The host reads the archive from guest memory once the VM has stopped.
     port::say(&format!("{LEFT}{took_ms} {} {}", left.as_ptr().addr(), left.len()));
     port::stop();
     drop(left);
     Ok(())
 }
 
-/// The folder of the run, and what it said, as one archive.
+/// Returns a tar archive of the run directory and the run's output.
 fn archive(left_out: &[&str]) -> Result<Vec<u8>> {
     let mut archive = Builder::new(Vec::new());
     archive.follow_symlinks(false);

@@ -1,4 +1,4 @@
-//! The kernel of the emulated machine, and those of its modules that runs need.
+//! Finds a kernel image for the VM and the kernel modules that runs need.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -11,8 +11,7 @@ use flate2::read::GzDecoder;
 
 use crate::exit::usage;
 
-/// Modules of which runs can use something: networks, link faults, disks. What a kernel has built in
-/// or lacks is passed over.
+/// Modules for networking, link faults and disk faults. Built-in or missing ones are skipped.
 const WANTED: [&str; 24] = [
     "tun",
     "fuse",
@@ -40,16 +39,15 @@ const WANTED: [&str; 24] = [
     "overlay",
 ];
 
-/// A kernel with its modules.
+/// A kernel image and its modules, for booting the VM.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Kernel {
     pub(super) release: String,
     pub(super) image: PathBuf,
-    /// The folder with all modules.
     modules: PathBuf,
 }
 
-/// Where [`how_to_get`] puts one.
+/// Returns the directory into which [`download_command`] unpacks a kernel.
 fn own_folder() -> Option<PathBuf> {
     let home = || Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache"));
     let named = std::env::var_os("XDG_CACHE_HOME").filter(|cache| !cache.is_empty());
@@ -57,12 +55,12 @@ fn own_folder() -> Option<PathBuf> {
     Some(cache.join("squall/kernel"))
 }
 
-/// The command that gets a kernel without installing it.
+/// Returns a shell command that downloads and unpacks a kernel without installing it.
 fn how_to_get() -> String {
     let folder = own_folder().unwrap_or_else(|| "/var/cache/squall/kernel".into());
     let folder = folder.display();
     let system = fs::read_to_string("/etc/os-release").unwrap_or_default();
-    // The package of that name only names the newest one. Ubuntu keeps the modules apart.
+    // The metapackage only depends on the newest kernel. Ubuntu packages the modules separately.
     let (newest, names) = if system.contains("ubuntu") {
         ("linux-image-virtual", "{print $2; sub(/image/, \"modules\", $2); print $2}")
     } else {
@@ -75,10 +73,10 @@ fn how_to_get() -> String {
 }
 
 impl Kernel {
-    /// The newest kernel of this machine that can be read, or the one that was downloaded for it.
+    /// Returns the newest readable kernel in Squall's cache directory, or else on the host.
     ///
     /// # Errors
-    /// A usage error that says how to get one.
+    /// A usage error that explains how to obtain a kernel.
     pub(crate) fn find() -> Result<Kernel> {
         let own = own_folder().into_iter();
         Kernel::find_in(&own.chain([PathBuf::from("/")]).collect::<Vec<_>>())
@@ -120,7 +118,7 @@ impl Kernel {
         })
     }
 
-    /// The modules that runs may need, in the order in which they are loaded: name and content.
+    /// Returns the name and content of each module that runs may need, in load order.
     ///
     /// # Errors
     /// If a module cannot be read.
@@ -141,7 +139,7 @@ struct Loaded {
 }
 
 impl Loaded {
-    /// Takes a module after those that it needs.
+    /// Appends the module `name` to the load order, after its dependencies.
     fn take(&mut self, name: &str) -> Result<()> {
         let Some(path) = self.places.get(name).cloned() else { return Ok(()) };
         if !self.seen.insert(name.to_owned()) {
@@ -154,7 +152,7 @@ impl Loaded {
     }
 }
 
-/// The modules below a folder by their names, in which `-` and `_` are the same.
+/// Adds all modules under `dir` to `paths`, keyed by name with `-` replaced by `_`.
 fn list(folder: &Path, places: &mut BTreeMap<String, PathBuf>) -> std::io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
@@ -169,7 +167,7 @@ fn list(folder: &Path, places: &mut BTreeMap<String, PathBuf>) -> std::io::Resul
     Ok(())
 }
 
-/// A module, unpacked.
+/// Reads a kernel module, decompressing it if necessary.
 fn read(path: &Path) -> Result<Vec<u8>> {
     let cannot_read = || format!("cannot read {}", path.display());
     let end = path.extension().unwrap_or_default().to_string_lossy().into_owned();
@@ -200,7 +198,7 @@ fn read(path: &Path) -> Result<Vec<u8>> {
     }
 }
 
-/// The modules that a module says it needs.
+/// Returns the module names in the `depends=` field of a kernel module.
 fn needs(module: &[u8]) -> Vec<String> {
     const FIELD: &[u8] = b"\0depends=";
     let Some(at) = module.windows(FIELD.len()).position(|part| part == FIELD) else {
@@ -248,7 +246,8 @@ mod tests {
         kernel(root.path(), "6.8.0-generic");
         let image = root.path().join("boot/vmlinuz-6.8.0-generic");
         fs::set_permissions(&image, fs::Permissions::from_mode(0o0)).unwrap();
-        // Root reads every file. Capabilities belong to a thread, so this affects no other test.
+        // Drop root's ability to read any file. Capabilities are per thread, so no other test is
+        // affected.
         let mut sets = rustix::thread::capabilities(None).unwrap();
         sets.effective = rustix::thread::CapabilitySet::empty();
         rustix::thread::set_capabilities(None, sets).unwrap();

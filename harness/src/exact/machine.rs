@@ -1,4 +1,4 @@
-//! One process of QEMU, and the talk with it (qemu/docs/interop/qmp-spec.rst).
+//! Starts a QEMU process and controls it through QMP (qemu/docs/interop/qmp-spec.rst).
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -19,51 +19,52 @@ use crate::exit::usage;
 use crate::report::stdout;
 use crate::supervise::{Signals, spawn_unblocked};
 
-/// The program, which the package `qemu-system-x86` holds.
+/// The QEMU executable, from the package `qemu-system-x86`.
 pub(super) const QEMU: &str = "qemu-system-x86_64";
 
-/// Memory of the machine.
+/// Size of the VM's RAM.
 pub(super) const MEMORY_MIB: u32 = 1536;
 
-/// Name of the state that every log begins with.
+/// Name of the saved VM state at which every replay log begins.
 pub(super) const START: &str = "start";
 
-/// Name of the state that is a place within a log.
+/// Name of the saved VM state in the middle of a replay log.
 pub(super) const PLACE: &str = "place";
 
-/// The kernel moves memory word by word: one instruction for each byte would count as so many.
+/// Disables fast string instructions, so that the kernel copies memory by words: a bytewise
+/// `rep movsb` counts as one instruction per byte.
 const PROCESSOR: &str = "max,-erms,-fsrm";
 const KERNEL_WORDS: &str = "console=ttyS0 quiet panic=-1 mitigations=off rdinit=/init \
                             clearcpuid=rep_good,erms,fsrm -- __exact first";
 
-/// How long one answer may take.
+/// Time limit for the response to one QMP command.
 const ANSWER_BOUND: Duration = Duration::from_secs(120);
 
-/// Between two lines about where it is.
+/// Interval between progress messages.
 const NOTE_EVERY: Duration = Duration::from_secs(10);
 
-/// What the log of a machine is for.
+/// Whether QEMU writes its replay log or replays from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Log {
     Record,
     Play,
 }
 
-/// What a machine is started with. All but the paths must be the same for a log to fit.
+/// Configuration of a QEMU process. A replay needs the same values as its recording, except paths.
 pub(super) struct Setup<'a> {
-    /// Folder of the saved machine: its memory, devices and kernel.
+    /// Directory of the VM snapshot, which holds RAM, device state and kernel.
     pub(super) saved: &'a Path,
-    /// Folder for what this process writes.
+    /// Directory for the files that QEMU writes.
     pub(super) own: &'a Path,
-    /// The first archive of files; none once it is unpacked.
+    /// Initramfs for the first boot; `None` when starting from a snapshot.
     pub(super) image: Option<&'a Path>,
     pub(super) seed: u64,
-    /// Which future of a saved moment this is.
+    /// Number of the alternative continuation; 0 for the original run.
     pub(super) branch: u32,
-    /// Where a debugger may look at it, on this computer alone.
+    /// Loopback port on which QEMU serves gdb.
     pub(super) gdb: Option<u16>,
     pub(super) log: Log,
-    /// Whether it changes the saved machine.
+    /// True if the VM modifies the snapshot in place.
     pub(super) keeps: bool,
 }
 
@@ -85,7 +86,7 @@ impl Setup<'_> {
             let text = path
                 .to_str()
                 .with_context(|| format!("the path {} is not valid UTF-8", path.display()))?;
-            // A comma ends a value of QEMU's, and two are one.
+            // QEMU escapes a comma in an option value by doubling it.
             Ok(text.replace(',', ",,"))
         };
         let (mode, keeps) = (if self.log == Log::Play { "replay" } else { "record" }, self.keeps);
@@ -111,7 +112,7 @@ impl Setup<'_> {
             ("-display", "none".into()),
             ("-no-reboot", String::new()),
             ("-S", String::new()),
-            // A log ends with the end of QEMU, which must not come before its memory was read.
+            // Pause instead of exiting, so that the results can still be read from the VM's memory.
             ("-action", "panic=pause,shutdown=pause".into()),
             ("-device", "pvpanic".into()),
             ("-seed", self.seed.to_string()),
@@ -135,21 +136,21 @@ impl Setup<'_> {
         Ok(words.filter(|word| !word.is_empty()).collect())
     }
 
-    /// QEMU writes to the image of the devices, so that a run gets its own.
+    /// Returns the device state file. QEMU writes to it, so a run gets a private copy.
     fn disk(&self) -> PathBuf {
         if self.keeps { self.saved.join("devices") } else { self.own.join("devices") }
     }
 }
 
-/// How a machine came to a stand.
+/// The guest's final status: the run's duration and the location of its result archive.
 pub(super) struct Stood {
     pub(super) took: Duration,
-    /// Where its memory holds what it left, and how much.
+    /// Address of the result archive in guest memory; `bytes` is its length.
     address: u64,
     bytes: u64,
 }
 
-/// A running QEMU.
+/// A running QEMU process.
 pub(super) struct Machine<'a> {
     child: Child,
     stdin: ChildStdin,
@@ -158,7 +159,7 @@ pub(super) struct Machine<'a> {
 }
 
 impl<'a> Machine<'a> {
-    /// Starts a machine, which does not run yet.
+    /// Starts QEMU with the VM paused.
     ///
     /// # Errors
     /// A usage error if QEMU is missing.
@@ -176,7 +177,7 @@ impl<'a> Machine<'a> {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(errors);
-        // A terminal's ctrl-C reaches us alone.
+        // Use a new process group, so that ctrl-C in the terminal does not reach QEMU.
         std::os::unix::process::CommandExt::process_group(&mut command, 0);
         let mut child = spawn_unblocked(&mut command).context("cannot start QEMU")?;
         let (stdin, said) = (child.stdin.take(), child.stdout.take());
@@ -198,12 +199,12 @@ impl<'a> Machine<'a> {
         Ok(machine)
     }
 
-    /// Why it ended by itself.
+    /// Waits for QEMU after an unexpected exit and returns an error with the cause.
     fn death(&mut self) -> anyhow::Error {
         let status = self.child.wait().map_or_else(|why| why.to_string(), |code| code.to_string());
         let errors = tail(&self.setup.own.join("errors"));
         let why = if errors.is_empty() { tail(&self.setup.console()) } else { errors };
-        // A signal leaves no words.
+        // A process killed by a signal prints nothing, so fall back on the exit status.
         let why = if why.is_empty() { status } else { why };
         if why.contains("No space left") {
             return usage(
@@ -243,7 +244,7 @@ impl<'a> Machine<'a> {
         }
     }
 
-    /// Saves or loads the state of its devices. The memory stays in its file.
+    /// Runs `savevm` or `loadvm` for the device state only; the RAM stays in its backing file.
     fn state(&mut self, verb: &str, name: &str) -> Result<()> {
         let ignored =
             json!({ "capabilities": [{ "capability": "x-ignore-shared", "state": true }] });
@@ -264,13 +265,13 @@ impl<'a> Machine<'a> {
         self.state("loadvm", name)
     }
 
-    /// Ends it in order, so that a log that it records is whole.
+    /// Shuts QEMU down cleanly, so that a replay log being recorded is complete.
     pub(super) fn end(mut self) -> Result<()> {
         if self.setup.log == Log::Play {
             return Ok(());
         }
-        // QEMU logs `quit` before the last instructions that have run, so a replay could end before
-        // them. It logs a signal behind them (qemu/replay/replay.c, `replay_finish`).
+        // Use a signal: QEMU logs it after the last executed instructions, but logs `quit` before
+        // them, which could end a replay early (qemu/replay/replay.c, `replay_finish`).
         let pid = Pid::from_raw(
             i32::try_from(self.child.id()).context("QEMU's process ID is out of range")?,
         );
@@ -279,10 +280,10 @@ impl<'a> Machine<'a> {
         if status.success() { Ok(()) } else { Err(self.death()) }
     }
 
-    /// Lets it run until it stops itself, or has reached `until_ms` of its clock.
+    /// Runs the VM until the guest stops it or its clock reaches `until_ms`.
     ///
     /// # Errors
-    /// If it ends, hangs, says that something failed, or a person interrupts it.
+    /// If QEMU exits or hangs, the guest reports a failure, or the user interrupts the run.
     pub(super) fn run(
         &mut self,
         signals: &Signals,
@@ -340,7 +341,7 @@ impl<'a> Machine<'a> {
         }))
     }
 
-    /// Whether it is still there.
+    /// Returns an error if QEMU has exited.
     pub(super) fn check(&mut self) -> Result<()> {
         match self.child.try_wait().context("cannot check whether QEMU is still running")? {
             Some(_) => Err(self.death()),
@@ -348,7 +349,7 @@ impl<'a> Machine<'a> {
         }
     }
 
-    /// Why it stands, in the words of QEMU and of the kernel inside.
+    /// Describes why the VM stopped, from QEMU's status, QEMU's errors and the guest console.
     pub(super) fn last_words(&mut self) -> String {
         let state = self.ask("query-status", json!({}));
         let state = state.map_or_else(
@@ -365,7 +366,7 @@ impl<'a> Machine<'a> {
         String::from_utf8_lossy(&text).lines().map(str::to_owned).collect()
     }
 
-    /// What a machine that stands has left, out of its memory.
+    /// Reads the result archive from the memory of a stopped VM.
     pub(super) fn take(&mut self, stood: &Stood) -> Result<Vec<u8>> {
         let file = self.setup.own.join("left");
         let with = json!({ "val": stood.address, "size": stood.bytes, "filename": file });
@@ -376,7 +377,7 @@ impl<'a> Machine<'a> {
     }
 }
 
-/// The last lines of a file.
+/// Returns the last three non-empty lines of a file, joined by semicolons.
 fn tail(path: &Path) -> String {
     let text = fs::read(path).map(|text| String::from_utf8_lossy(&text).into_owned());
     let text = text.unwrap_or_default();
@@ -384,16 +385,16 @@ fn tail(path: &Path) -> String {
     lines[lines.len().saturating_sub(3)..].join("; ")
 }
 
-/// Whatever goes wrong, no machine stays.
+/// Kills QEMU, so that no VM outlives an error.
 impl Drop for Machine<'_> {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // QEMU may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// A person asked for the end.
+/// Error returned when the user interrupts a VM with a signal.
 #[derive(Debug)]
 pub(crate) struct Interrupted;
 
@@ -405,12 +406,12 @@ impl std::fmt::Display for Interrupted {
 
 impl std::error::Error for Interrupted {}
 
-/// The version of QEMU, as its logs need it.
+/// Returns the installed QEMU version; a replay log works only with the version that wrote it.
 ///
 /// # Errors
-/// A usage error, if it is missing.
+/// A usage error if QEMU is missing or the host is not x86-64.
 pub(super) fn version() -> Result<String> {
-    // The machine runs this program, and those of this computer.
+    // The x86-64 VM runs the host's own binaries.
     if !cfg!(target_arch = "x86_64") {
         return Err(usage(
             format!(

@@ -1,15 +1,14 @@
-//! Runs that come again with the same bytes: the whole cluster, its clients and Squall run inside one
-//! emulated machine, whose clock counts instructions.
+//! Records and replays runs deterministically (`--exact`). The cluster, its clients and Squall all
+//! run inside one emulated VM whose clock counts instructions.
 //!
-//! Main decision: unchanged QEMU records what comes from outside, which is nearly nothing, and plays
-//! it again. The decision not taken was a machine of our own: every program would have to be taught
-//! to it.
+//! Unmodified QEMU records the few external inputs and replays them. A custom simulator would
+//! instead need support for every program under test.
 //!
 //! ```text
-//! squall run --exact             draws the plan, starts QEMU, judges what comes out
-//!  └ qemu                        loads the saved machine, records or plays        (machine.rs, saved.rs)
-//!     └ squall __exact           first process inside: takes orders, ends it all  (guest.rs)
-//!        └ squall run            an ordinary run, which knows nothing of all this
+//! squall run --exact      generates the plan, starts QEMU, checks the results
+//!  └ qemu                 loads the snapshot, records or replays  (machine.rs, snapshot.rs)
+//!     └ squall __exact    the guest's init: runs the job, stops the VM  (guest.rs)
+//!        └ squall run     an ordinary run, unaware of the VM
 //! ```
 
 mod carry;
@@ -48,22 +47,21 @@ use crate::report::stdout;
 use crate::results::RunFolder;
 use crate::supervise::Signals;
 
-/// Runs something in the emulated machine and records it. What it leaves goes into the folder of the
-/// run, and the recording beside it.
+/// Runs `job` in the VM and records it. Writes the result files and the recording to `run_dir`.
 ///
 /// # Errors
-/// A usage error, if something is missing here; [`Interrupted`], if a person ended it.
+/// A usage error if a prerequisite is missing; [`Interrupted`] if the user interrupted the run.
 pub(crate) fn record(image: Image, orders: &Orders, folder: &RunFolder, out: &Path) -> Result<()> {
     let signals = Signals::take()?;
     let saved = Saved::with(image, out, &signals)?;
     record_from(&saved, orders, 0, folder, &signals)
 }
 
-/// Records another future of a recorded run from a moment on: `at_ms` of its own clock. Each branch is
-/// another one.
+/// Records an alternative continuation of a recorded run, starting at VM time `at_ms`. Each
+/// `branch` number gives a different continuation.
 ///
 /// # Errors
-/// As [`record`], and those of a replay.
+/// Those of [`record`] and of a replay.
 pub(crate) fn branch(
     recording: &Recording,
     run: &RunFolder,
@@ -100,11 +98,10 @@ fn record_from(
     recording.keep(&own)
 }
 
-/// All files of a recorded run as they were at a moment, those of the nodes' data among them: an
-/// archive.
+/// Returns all files of a recorded run, including the nodes' data, as they were at VM time `at_ms`.
 ///
 /// # Errors
-/// As [`branch`].
+/// Those of [`record_branch`].
 pub(crate) fn look(
     recording: &Recording,
     run: &RunFolder,
@@ -121,11 +118,11 @@ pub(crate) fn look(
     recording::list(&went?.left)
 }
 
-/// Puts the saved machine of a recorded run into its folder while `pack` packs it. A run that was not
-/// recorded is packed as it is.
+/// Calls `pack` with the VM snapshot temporarily archived into the run directory. If the run was
+/// not recorded or its snapshot is missing, calls `pack` without the snapshot.
 ///
 /// # Errors
-/// If the machine is missing, or the disk is full; otherwise those of `pack`.
+/// If the snapshot cannot be archived, or `pack` fails.
 pub(crate) fn with_machine<R>(
     folder: &RunFolder,
     out: &Path,
@@ -141,33 +138,32 @@ pub(crate) fn with_machine<R>(
     };
     let beside = saved::packed_in(folder);
     let packed = carry::pack(&saved.folder, &beside).and_then(|()| pack());
-    // It is as large as everything else together, and stands in the archive now.
+    // The snapshot is as large as the rest of the run, and the archive has a copy.
     let _ = fs::remove_file(&beside);
     packed
 }
 
-/// Whether this computer can record runs: with what, or what is missing.
+/// Checks that this host can record runs, and returns the QEMU and kernel versions.
 ///
 /// # Errors
-/// A usage error whose hint is the command that helps.
+/// A usage error whose hint is the command that installs the missing part.
 pub(crate) fn ready() -> Result<String> {
     Ok(format!("QEMU {}, Linux {}", machine::version()?, kernel::Kernel::find()?.release))
 }
 
-/// How a recorded run went when it was played.
+/// Result of comparing an exact replay with its recording.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Played {
-    /// Files that it left.
+    /// Number of files that the replay produced.
     pub(crate) files: usize,
-    /// Those that are not as they were recorded.
+    /// Names of the files that differ from the recording.
     pub(crate) other: Vec<String>,
 }
 
-/// Plays a recorded run and compares all that it leaves, byte for byte. From a moment on if there is
-/// one: `at_ms` of its own clock.
+/// Replays a recorded run, from VM time `at_ms` if given, and compares its files byte for byte.
 ///
 /// # Errors
-/// A usage error, if something differs here so that it cannot be the same.
+/// A usage error if the QEMU version or the snapshot differs from the recording.
 pub(crate) fn play(
     recording: &Recording,
     folder: &RunFolder,
@@ -190,15 +186,15 @@ pub(crate) fn play(
         let files = files_of(&go(way, &signals)?.left)?;
         Ok(Played { files: files.len(), other: recording.other(&files) })
     })();
-    // Nothing in it is worth more than what is said.
+    // The work directory holds nothing beyond the returned result.
     let _ = fs::remove_dir_all(&own);
     played
 }
 
-/// Holds a recorded run at a moment for a debugger on this port, until a person ends it.
+/// Pauses a replay at VM time `at_ms` and serves gdb on `port` until the user interrupts it.
 ///
 /// # Errors
-/// As [`play`].
+/// Those of [`replay`].
 pub(crate) fn hold(
     recording: &Recording,
     folder: &RunFolder,
@@ -235,16 +231,16 @@ fn folder_beside(folder: &RunFolder) -> Result<PathBuf> {
     Ok(own)
 }
 
-/// One way through a saved machine.
+/// Parameters for one recording or replay that starts from a VM snapshot.
 #[derive(Clone, Copy)]
 struct Way<'a> {
     saved: &'a Saved,
-    /// Folder for what QEMU writes.
+    /// Directory for the files that QEMU writes.
     own: &'a Path,
     orders: &'a Orders,
     branch: u32,
     log: Log,
-    /// The state that it begins with.
+    /// Name of the saved VM state to load first.
     from: &'static str,
 }
 
@@ -269,7 +265,7 @@ fn go(way: Way<'_>, signals: &Signals) -> Result<Went> {
     let mut machine = Machine::start(&setup)?;
     machine.load(way.from).context("cannot load the VM snapshot")?;
     let Some(stood) = machine.run(signals, what, None)? else {
-        // A kernel that has lost its way stops the machine, too.
+        // A guest kernel panic also stops the VM.
         bail!("the VM stopped too early: {}", machine.last_words());
     };
     let left = machine.take(&stood)?;
@@ -280,10 +276,11 @@ fn go(way: Way<'_>, signals: &Signals) -> Result<Went> {
     Ok(Went { took_ms: u64::try_from(stood.took.as_millis()).unwrap_or(u64::MAX), left })
 }
 
-/// `squall __exact`: the first process of the machine, or QEMU itself, which ends with us.
+/// Implements `squall __exact`: acts as the guest's init, or execs QEMU so that it dies with its
+/// parent.
 ///
 /// # Errors
-/// If the words are unknown, or a step fails.
+/// If `role` is unknown or a step fails.
 pub(crate) fn hidden(what: &str, words: &[OsString]) -> Result<u8> {
     match what {
         "first" | "second" => guest::live(what == "second"),

@@ -1,5 +1,5 @@
-//! Which files a plan needs inside: the program under test, what its cluster file calls, and what
-//! any program expects to find.
+//! Determines the files that a plan needs inside the VM: the program under test, the programs that
+//! its cluster file calls, and standard system files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use crate::plan::Plan;
 use crate::systems::program::Program;
 use crate::systems::{SystemPlan, find_program};
 
-/// Small programs that scripts call without a thought. Those that are missing here are passed over.
+/// Utilities that scripts commonly call. Those missing on the host are skipped.
 const TOOLS: [&str; 44] = [
     "sh", "env", "cat", "ls", "mkdir", "rmdir", "rm", "cp", "mv", "ln", "chmod", "chown", "touch",
     "mktemp", "echo", "printf", "true", "false", "test", "[", "sleep", "timeout", "date", "id",
@@ -22,7 +22,7 @@ const TOOLS: [&str; 44] = [
     "awk", "find", "xargs", "basename", "dirname", "readlink", "realpath", "kill",
 ];
 
-/// Settings of the machine that programs read.
+/// Files under /etc that programs commonly read.
 const SETTINGS: [&str; 12] = [
     "passwd",
     "group",
@@ -38,29 +38,29 @@ const SETTINGS: [&str; 12] = [
     "alternatives/java",
 ];
 
-/// Folders that every Linux has.
+/// Directories that every Linux system has.
 const FOLDERS: [&str; 11] =
     ["/dev", "/etc", "/proc", "/root", "/run", "/sys", "/tmp", "/usr", "/var", "/var/tmp", "/opt"];
 
-/// Words before a command that are none.
+/// Shell keywords and wrappers that may precede a command name.
 const BEFORE: [&str; 12] =
     ["if", "then", "else", "elif", "while", "until", "do", "!", "exec", "command", "time", "nohup"];
 
-/// Longest script that is read for the commands in it.
+/// Size limit for scripts that are scanned for commands.
 const SCRIPT_BYTES_MAX: u64 = 1 << 20;
 
-/// The files for a plan.
+/// Collects the files that the VM needs to run `plan`.
 ///
 /// # Errors
-/// A usage error, if something is missing here.
+/// A usage error if a required file is missing on the host.
 pub(crate) fn image(plan: &Plan, program: Option<&Program>) -> Result<Image> {
     let mut image = Image::default();
     FOLDERS.iter().for_each(|folder| image.folder(folder));
     for name in SETTINGS {
-        // Not every machine has each of them.
+        // Not every host has all of these files.
         let _ = image.add(&Path::new("/etc").join(name));
     }
-    // The locale of every node.
+    // All nodes use the C.UTF-8 locale.
     let _ = image.add_tree(Path::new("/usr/lib/locale/C.utf8"), &|_| true);
     let own = std::env::current_exe().context("cannot find the path of the Squall executable")?;
     add(&mut image, &own)?;
@@ -83,7 +83,7 @@ pub(crate) fn image(plan: &Plan, program: Option<&Program>) -> Result<Image> {
     }
     if let SystemPlan::ClusterFile(settings) = &plan.system {
         settings.programs.keys().try_for_each(|program| add(&mut image, program))?;
-        // Nodes run from what was unpacked.
+        // Omit the image archive, since nodes run from its unpacked copy.
         let archive = settings.cluster.image.as_ref().map(|name| settings.files.join(name));
         let is_needed = |path: &Path| is_of_cluster(path) && archive.as_deref() != Some(path);
         let files = image.add_tree(&settings.files, &is_needed)?;
@@ -104,7 +104,7 @@ pub(crate) fn image(plan: &Plan, program: Option<&Program>) -> Result<Image> {
     Ok(image)
 }
 
-/// Adds a program. Some are scripts that look for the Python that is meant; that one takes its place.
+/// Adds a program. A Python version manager's shim is replaced by the interpreter that it selects.
 fn add(image: &mut Image, program: &Path) -> Result<()> {
     if !program.iter().any(|part| part == "shims") {
         return image.add_program(program);
@@ -121,13 +121,13 @@ fn add(image: &mut Image, program: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Whether something beside a cluster file belongs to it: runs, builds and hidden files do not.
+/// Returns false for results, build output and hidden files in a cluster file's directory.
 fn is_of_cluster(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     !name.starts_with('.') && !["results", "target", "node_modules"].contains(&&*name)
 }
 
-/// The text of a shell script.
+/// Returns the text of `file` if it is a shell script within the size limit.
 fn script(file: &Path) -> Option<String> {
     let size = fs::metadata(file).ok()?.len();
     let text = (size <= SCRIPT_BYTES_MAX).then(|| fs::read_to_string(file).ok())??;
@@ -136,7 +136,7 @@ fn script(file: &Path) -> Option<String> {
     (is_shell || file.extension().is_some_and(|end| end == "sh")).then_some(text)
 }
 
-/// All texts in a value.
+/// Returns all string values nested in a JSON value.
 fn texts(value: &serde_json::Value) -> Vec<String> {
     match value {
         serde_json::Value::String(text) => vec![text.clone()],
@@ -146,7 +146,7 @@ fn texts(value: &serde_json::Value) -> Vec<String> {
     }
 }
 
-/// The programs that shell lines call, as far as they are installed. Paths begin at `files`.
+/// Returns the installed programs that a shell script calls. Relative paths start at `files_dir`.
 fn programs_in(text: &str, files: &Path) -> Vec<PathBuf> {
     let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
     let commands =

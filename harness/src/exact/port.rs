@@ -1,34 +1,34 @@
-//! The doors of the emulated machine: ports of QEMU that a program inside reads and writes.
+//! Lets the guest communicate with QEMU through x86 I/O ports.
 //!
-//! Main decision: ports and not drivers. One instruction is one event at one moment, the kernel
-//! takes no part, and nothing waits for an interrupt.
+//! It uses raw ports instead of drivers, so that each access is a single instruction that involves
+//! neither the kernel nor an interrupt.
 
 #![allow(unsafe_code, reason = "reading and writing ports has no safe form")]
 
 use std::io;
 
-/// Takes a byte for the file of the outside (`isa-debugcon`).
+/// Port that appends a byte to the status file on the host (`isa-debugcon`).
 pub(super) const SAY: u16 = 0xe9;
 
-/// Stops the machine at this very instruction (`pvpanic`).
+/// Port that stops the VM at the writing instruction (`pvpanic`).
 const STOP: u16 = 0x505;
 
-/// Chooses and reads a file that QEMU was started with (`fw_cfg`).
+/// Selector port of `fw_cfg`, through which QEMU passes files to the guest.
 #[cfg(target_arch = "x86_64")]
 const CHOOSE: u16 = 0x510;
 const READ: u16 = 0x511;
 
-/// Where `fw_cfg` lists its files.
+/// Selector key of the `fw_cfg` file directory.
 const LIST: u16 = 0x19;
 
-/// Opens the ports for this thread.
+/// Grants this thread access to the I/O ports.
 ///
 /// # Errors
-/// If this is not root, or not an x86-64 machine.
+/// If the caller is not root or the CPU is not x86-64.
 #[cfg(target_arch = "x86_64")]
 pub(super) fn open() -> io::Result<()> {
     for (first, count) in [(SAY, 1), (STOP, 1), (CHOOSE, 2)] {
-        // SAFETY: it changes which instructions this thread may use, and no memory.
+        // SAFETY: `ioperm` changes only this thread's I/O permissions and touches no memory.
         if unsafe { libc::ioperm(first.into(), count, 1) } != 0 {
             return Err(io::Error::last_os_error());
         }
@@ -43,8 +43,8 @@ pub(super) fn open() -> io::Result<()> {
 
 #[cfg(target_arch = "x86_64")]
 fn write(port: u16, byte: u8) {
-    // SAFETY: the port was opened, or the kernel ends this program. QEMU may read all memory at this
-    // moment, so what was written before has to be there: the compiler takes it for an access.
+    // SAFETY: without port access, the kernel kills the process. QEMU may read guest memory at this
+    // point, so `nomem` is omitted to make the compiler complete earlier writes.
     unsafe {
         std::arch::asm!("out dx, al", in("dx") port, in("al") byte, options(nostack, preserves_flags));
     }
@@ -53,7 +53,7 @@ fn write(port: u16, byte: u8) {
 #[cfg(target_arch = "x86_64")]
 fn read(port: u16) -> u8 {
     let byte: u8;
-    // SAFETY: the port was opened, or the kernel ends this program; reading it changes no memory.
+    // SAFETY: without port access, the kernel kills the process. The read changes no memory.
     unsafe {
         std::arch::asm!("in al, dx", in("dx") port, out("al") byte, options(nomem, nostack, preserves_flags));
     }
@@ -62,13 +62,13 @@ fn read(port: u16) -> u8 {
 
 #[cfg(target_arch = "x86_64")]
 fn choose(file: u16) {
-    // SAFETY: as in `write`; this port takes two bytes at once.
+    // SAFETY: as in `write`; the selector port takes a 16-bit value.
     unsafe {
         std::arch::asm!("out dx, ax", in("dx") CHOOSE, in("ax") file, options(nomem, nostack, preserves_flags));
     }
 }
 
-// Elsewhere nothing can be opened, so nothing gets here.
+// Stubs for other architectures, where `open` fails, so they are never called.
 #[cfg(not(target_arch = "x86_64"))]
 fn write(_port: u16, _byte: u8) {}
 #[cfg(not(target_arch = "x86_64"))]
@@ -78,17 +78,17 @@ fn read(_port: u16) -> u8 {
 #[cfg(not(target_arch = "x86_64"))]
 fn choose(_file: u16) {}
 
-/// Says a line to the outside.
+/// Sends a status line to the host.
 pub(super) fn say(line: &str) {
     line.bytes().chain([b'\n']).for_each(|byte| write(SAY, byte));
 }
 
-/// Stops the machine. Whatever happens next happens in a state that was loaded.
+/// Stops the VM. Execution continues only after a snapshot has been loaded.
 pub(super) fn stop() {
     write(STOP, 1);
 }
 
-/// A file that the machine was started with, also after its state was loaded.
+/// Reads a `fw_cfg` file given to the current QEMU process, even after a snapshot was loaded.
 pub(super) fn file(name: &str) -> Option<Vec<u8>> {
     let number = |bytes: usize| (0..bytes).fold(0u32, |sum, _| sum << 8 | u32::from(read(READ)));
     choose(LIST);
@@ -105,10 +105,10 @@ pub(super) fn file(name: &str) -> Option<Vec<u8>> {
     Some((0..size).map(|_| read(READ)).collect())
 }
 
-/// Gives the kernel's random numbers a new beginning, so that each seed is another try.
+/// Reseeds the kernel's random number generator, so that each seed gives a different run.
 ///
 /// # Errors
-/// If the kernel refuses.
+/// If an ioctl on /dev/urandom fails.
 pub(super) fn mix(seed: u64) -> io::Result<()> {
     use std::os::fd::AsRawFd;
     /// `struct rand_pool_info` of linux/random.h, with room for 64 bytes.
@@ -130,14 +130,13 @@ pub(super) fn mix(seed: u64) -> io::Result<()> {
     if added == 0 && mixed == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Loads a module of the kernel. One that is there already is fine.
+/// Loads a kernel module. A module that is already loaded counts as success.
 ///
 /// # Errors
-/// If the kernel refuses.
+/// If `finit_module` fails.
 pub(super) fn load(module: &std::fs::File) -> io::Result<()> {
     use std::os::fd::AsRawFd;
-    // SAFETY: the descriptor is open for the length of the call, and the parameters are an empty
-    // text that ends in NUL.
+    // SAFETY: the descriptor stays open during the call, and the parameters are an empty C string.
     let done =
         unsafe { libc::syscall(libc::SYS_finit_module, module.as_raw_fd(), c"".as_ptr(), 0) };
     let error = io::Error::last_os_error();

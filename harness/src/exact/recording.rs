@@ -1,4 +1,4 @@
-//! What is kept of a recorded run: what it was made with, its log, and a hash of each file it left.
+//! Stores a recorded run: its VM and job, its replay log, and a hash of each result file.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -18,38 +18,38 @@ use super::saved::About;
 use crate::exit::usage;
 use crate::results::{RunFolder, stored};
 
-/// The field with the format of `recording.json`.
+/// Name of the format version field in `recording.json`.
 const FORMAT: &str = "squall_exact";
 
 const ABOUT: &str = "recording.json";
 const LOG: &str = "log.gz";
 
-/// A recorded run.
+/// Metadata of a run that was recorded with `--exact`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Recording {
     pub(crate) machine: About,
     pub(crate) orders: Orders,
-    /// Which future of a saved moment it is; 0 for a run from its beginning.
+    /// Number of the alternative continuation; 0 for a run recorded from the start.
     #[serde(default)]
     pub(crate) branch: u32,
     /// Emulated time from the first command to the end.
     pub(crate) took_ms: u64,
-    /// The SHA-256 of each file that the run left.
+    /// SHA-256 of each result file, by name.
     pub(crate) files: BTreeMap<String, String>,
 }
 
 impl Recording {
-    /// That of a run; `None` if the run was not recorded.
+    /// Loads the recording in `run_dir`, or returns `None` if the run was not recorded.
     ///
     /// # Errors
-    /// A usage error, if it cannot be read.
+    /// A usage error if the recording cannot be read.
     pub(crate) fn of(folder: &RunFolder) -> Result<Option<Recording>> {
         let path = folder.exact().join(ABOUT);
         stored::read(&path, FORMAT)
             .map_err(|error| usage(format!("{}: {error}", path.display()), "record the run again"))
     }
 
-    /// What it was recorded with, and how long it takes.
+    /// Returns a one-line summary: QEMU version, kernel, seed and duration in VM time.
     pub(crate) fn describe(&self) -> String {
         let About { qemu, kernel, .. } = &self.machine;
         format!(
@@ -59,7 +59,7 @@ impl Recording {
         )
     }
 
-    /// Writes it beside its log, which is packed.
+    /// Compresses the replay log in `dir` and writes this metadata next to it.
     pub(super) fn keep(&self, folder: &Path) -> Result<()> {
         let plain = folder.join("log");
         let pack = || -> io::Result<()> {
@@ -72,7 +72,7 @@ impl Recording {
         stored::write(&folder.join(ABOUT), FORMAT, self).context("cannot write the recording")
     }
 
-    /// Says before it is played why it cannot be the same here.
+    /// Checks that the QEMU version and the snapshot match those of the recording.
     pub(super) fn fits(&self, qemu: &str, machine: &About) -> Result<()> {
         if qemu != self.machine.qemu {
             return Err(usage(
@@ -96,7 +96,7 @@ impl Recording {
         Ok(())
     }
 
-    /// The files that are not as they were.
+    /// Returns the names of the files that differ from the recording, or exist on one side only.
     pub(super) fn other(&self, files: &BTreeMap<String, String>) -> Vec<String> {
         let names = self.files.keys().chain(files.keys());
         let mut other: Vec<String> =
@@ -107,7 +107,7 @@ impl Recording {
     }
 }
 
-/// Unpacks the log of a recording.
+/// Decompresses the replay log in `dir` into the file `to`.
 pub(super) fn unpack_log(folder: &Path, to: &Path) -> Result<()> {
     let from = folder.join(LOG);
     let unpack = || io::copy(&mut GzDecoder::new(File::open(&from)?), &mut File::create(to)?);
@@ -123,7 +123,7 @@ pub(super) fn unpack_log(folder: &Path, to: &Path) -> Result<()> {
     }
 }
 
-/// The files in what a run left, with their hashes.
+/// Returns the SHA-256 of each file in a result archive.
 pub(super) fn files_of(left: &[u8]) -> Result<BTreeMap<String, String>> {
     let mut files = BTreeMap::new();
     each(left, &mut |name, bytes| {
@@ -133,7 +133,7 @@ pub(super) fn files_of(left: &[u8]) -> Result<BTreeMap<String, String>> {
     Ok(files)
 }
 
-/// The files in what a run left.
+/// Returns the path and content of each file in a result archive.
 pub(super) fn list(left: &[u8]) -> Result<Vec<(PathBuf, Vec<u8>)>> {
     let mut files = Vec::new();
     each(left, &mut |name, bytes| {
@@ -143,7 +143,7 @@ pub(super) fn list(left: &[u8]) -> Result<Vec<(PathBuf, Vec<u8>)>> {
     Ok(files)
 }
 
-/// Writes the files of a run into its folder.
+/// Extracts a result archive into the run directory.
 pub(super) fn unpack(left: &[u8], folder: &Path) -> Result<()> {
     each(left, &mut |name, bytes| {
         let path = match name.strip_prefix("run") {
@@ -163,7 +163,7 @@ fn each(left: &[u8], take: &mut dyn FnMut(&Path, &[u8]) -> Result<()>) -> Result
         let mut entry = entry.context("cannot read the run's result files")?;
         let name: PathBuf =
             entry.path().context("cannot read the name of a result file")?.into_owned();
-        // Programs under test write into that folder, too.
+        // The archive is untrusted, because programs under test also write to the run directory.
         let is_plain = name.components().all(|part| matches!(part, Component::Normal(_)));
         let kind = entry.header().entry_type();
         if !is_plain || !(kind.is_file() || kind.is_gnu_sparse()) {
@@ -176,7 +176,7 @@ fn each(left: &[u8], take: &mut dyn FnMut(&Path, &[u8]) -> Result<()>) -> Result
     Ok(())
 }
 
-/// What the run said inside.
+/// Returns the stdout and stderr of the run inside the VM.
 pub(crate) fn said(folder: &RunFolder) -> String {
     fs::read_to_string(folder.exact().join(SAID)).unwrap_or_default()
 }

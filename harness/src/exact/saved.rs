@@ -1,4 +1,5 @@
-//! The saved machine: started once, stopped before its first run, and loaded by every run.
+//! Creates and caches VM snapshots. A VM is booted once and saved before its first run; every run
+//! then loads that snapshot.
 
 use std::fs::{self, File};
 use std::io::BufWriter;
@@ -20,29 +21,29 @@ use crate::report::stdout;
 use crate::results::{RunFolder, stored};
 use crate::supervise::Signals;
 
-/// The field with the format of `machine.json`.
+/// Name of the format version field in `machine.json`.
 const FORMAT: &str = "squall_exact_machine";
 
-/// Folder of all saved machines, beside the runs.
+/// Directory of all VM snapshots, next to the run directories.
 const FOLDER: &str = ".exact";
 
-/// Free space that a new machine needs: its memory, twice while it is made.
+/// Free disk space required to create a snapshot, mostly for the VM's RAM.
 const SPACE_MIB: u64 = 2048;
 
-/// Which machine it is.
+/// Identity of a VM snapshot, as stored in `machine.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct About {
-    /// What stands for everything that it was made from.
+    /// Hash of all inputs from which the snapshot was built.
     pub(super) name: String,
-    /// Version of QEMU, which must be the same for a log to fit.
+    /// QEMU version, which must be the same for recording and replay.
     pub(super) qemu: String,
-    /// Release of the kernel inside.
+    /// Release of the guest kernel.
     pub(super) kernel: String,
-    /// Build of Squall inside.
+    /// Build ID of the Squall executable in the guest.
     pub(super) squall: String,
 }
 
-/// A saved machine on this disk.
+/// A VM snapshot on the local disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Saved {
     pub(super) about: About,
@@ -50,18 +51,18 @@ pub(super) struct Saved {
 }
 
 impl Saved {
-    /// The one with this name below a folder of runs, if it is there.
+    /// Returns the snapshot called `name` in the results directory `out`, if it exists.
     pub(super) fn find(out: &Path, name: &str) -> Option<Saved> {
         let folder = out.join(FOLDER).join(name);
         let about = stored::read(&folder.join("machine.json"), FORMAT).ok()??;
         Some(Saved { about, folder })
     }
 
-    /// The machine of a recorded run: the one that was saved here or beside the run, or that came
-    /// with it.
+    /// Returns the snapshot of a recorded run: from `out`, from next to the run, or unpacked from
+    /// the run directory.
     ///
     /// # Errors
-    /// A usage error, if there is neither.
+    /// A usage error if the snapshot is missing or corrupt.
     pub(super) fn of_run(recording: &Recording, run: &RunFolder, out: &Path) -> Result<Saved> {
         let name = &recording.machine.name;
         let beside = || Saved::find(&run.root().join(".."), name);
@@ -90,11 +91,11 @@ impl Saved {
         Saved::find(out, name).context("cannot read the VM snapshot")
     }
 
-    /// The machine of a recorded run at a moment: `at_ms` of its own clock. The run is played up to
-    /// there once.
+    /// Returns a snapshot of a recorded run at VM time `at_ms`, replaying up to there unless it is
+    /// cached.
     ///
     /// # Errors
-    /// Those of a replay.
+    /// If the replay fails.
     pub(super) fn at(
         recording: &Recording,
         run: &RunFolder,
@@ -125,10 +126,11 @@ impl Saved {
         made.map(|()| Saved { about, folder: there })
     }
 
-    /// The machine with these files, which is started and saved if there is none yet.
+    /// Returns the snapshot of a VM with this initramfs, booting and saving one unless it is
+    /// cached.
     ///
     /// # Errors
-    /// A usage error, if something is missing here.
+    /// A usage error if QEMU, a kernel or disk space is missing.
     pub(super) fn with(mut image: Image, out: &Path, signals: &Signals) -> Result<Saved> {
         let (qemu, kernel) = (version()?, Kernel::find()?);
         let modules = kernel.modules()?;
@@ -150,25 +152,25 @@ impl Saved {
             .with_context(|| format!("cannot create {}", folder.display()))?;
         need_space(&folder)?;
         stdout::note("booting the VM for the first time with these programs");
-        // Another process may make the same one at this moment.
+        // Build in a private directory, since another process may be creating the same snapshot.
         let beside = folder.join(format!(".{name}-{}", std::process::id()));
         let made = make(&beside, &image, &kernel, &about, signals);
         let there = folder.join(&name);
         let moved = made.and_then(|()| keep(&beside, &there));
         if moved.is_err() {
-            // The error that matters is the one above.
+            // Ignore a cleanup failure, so that the original error is reported.
             let _ = fs::remove_dir_all(&beside);
         }
         moved.map(|()| Saved { about, folder: there })
     }
 }
 
-/// Where a packed run holds its machine.
+/// Returns the path of the snapshot archive inside a packed run.
 pub(super) fn packed_in(run: &RunFolder) -> PathBuf {
     run.exact().join("machine.tar.gz")
 }
 
-/// Gives a machine that is whole its name. Another process may have made the same one.
+/// Moves a finished snapshot into place, or discards it if another process created it first.
 fn keep(beside: &Path, there: &Path) -> Result<()> {
     let named = fs::rename(beside, there).or_else(|error| match there.is_dir() {
         true => fs::remove_dir_all(beside),
@@ -223,7 +225,7 @@ fn make(
     machine.run(signals, "first boot", None)?;
     machine.save(START)?;
     machine.end()?;
-    // A state knows its place in the log. Loaded and saved again, it belongs to the beginning.
+    // A saved state records its log offset. Load and save it again to reset that to the start.
     let again = Setup { image: None, ..first };
     let mut machine = Machine::start(&again)?;
     machine.load(START)?;
@@ -235,8 +237,8 @@ fn make(
     stored::write(&folder.join("machine.json"), FORMAT, about).with_context(cannot_write)
 }
 
-/// Plays a run up to a moment, and saves it twice: as a place within its log, and as the beginning of
-/// other logs.
+/// Replays a run up to `at_ms` and saves two states: one to resume its replay log, and one to start
+/// new logs.
 fn make_at(
     folder: &Path,
     first: &Saved,
@@ -286,25 +288,26 @@ fn make_at(
     Ok(())
 }
 
-/// A state that was saved while a log played says that one event of it was read already. In the state
-/// that other logs begin with, this is taken back (qemu/replay/replay-snapshot.c, `vmstate_replay`).
+/// Clears the flag for an event already read, which is set in a state saved during a replay, in the
+/// state that starts new logs (qemu/replay/replay-snapshot.c, `vmstate_replay`).
 fn forget_log(devices: &Path) -> Result<()> {
-    /// The section's name behind its length. Its number and version follow.
+    /// Length-prefixed section name, which is followed by the instance number and the version.
     const SECTION: &[u8] = b"\x06replay";
     const VERSION: usize = SECTION.len() + 4;
-    /// Behind two clocks, two counts of instructions and a kind of event.
+    /// Offset of the flag, after two clocks, two instruction counts and the event kind.
     const WAS_READ: usize = VERSION + 4 + 16 + 8 + 4 + 4;
     let mut bytes = fs::read(devices)?;
     let sections = bytes.windows(SECTION.len()).enumerate().filter(|(_, part)| *part == SECTION);
     let places = sections.filter_map(|(place, _)| {
         let version = bytes.get(place + VERSION..place + VERSION + 4)?;
         let from = place + WAS_READ;
-        // A number at first, and one byte since version 3.
+        // The flag has four bytes before version 3, and one byte from then on.
         let to = from + if version < &[0, 0, 0, 3][..] { 4 } else { 1 };
         let offset = u64::from_be_bytes(bytes.get(to..to + 8)?.try_into().ok()?);
         Some((offset, from..to))
     });
-    // The other state stands further on, within the log that was played.
+    // Pick the state with the lowest log offset; the other one is in the middle of the replayed
+    // log.
     let (_, first) = places
         .min_by_key(|(offset, _)| *offset)
         .context("cannot find the replay log offset in the VM snapshot")?;

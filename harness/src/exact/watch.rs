@@ -1,31 +1,30 @@
-//! Whether an emulated machine goes on.
+//! Detects a hung VM from the CPU usage of QEMU and the progress of the VM's clock.
 
 use std::fs;
 use std::time::{Duration, Instant};
 
-/// Processor time within which one emulated second has to pass: a second has at most 1,000 million
-/// instructions, of which a slow processor emulates 20 million a second.
+/// CPU time allowed for one second of VM time. That second has at most 10^9 instructions, and a
+/// slow CPU emulates 20 million per second.
 const SECOND_CPU_BOUND: Duration = Duration::from_secs(120);
 
-/// How long the process may rest: a log that does not fit waits for an event that never comes.
+/// Time that QEMU may stay idle. With a mismatched replay log, it waits for an event forever.
 const REST_BOUND: Duration = Duration::from_secs(60);
 
-/// Finds out that a machine hangs. Time alone says nothing: beside other work it may get little of a
-/// processor.
+/// Detector of VM hangs. It measures CPU time, because a busy host may give QEMU little CPU.
 pub(super) struct Watch {
     pid: u32,
     at_s: Option<u64>,
-    /// What the process had used when the last emulated second began.
+    /// QEMU's CPU time at the start of the current VM second.
     then: Duration,
-    /// What it had when it last worked, and when that was.
+    /// QEMU's CPU usage when it was last seen active, and the time of that observation.
     worked: (Share, Instant),
 }
 
-/// What a process has had of the processors.
+/// CPU time and run-queue wait time of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Share {
     used: Duration,
-    /// How long it was ready, and others had the processors.
+    /// Time spent runnable but waiting for a CPU.
     waited: Duration,
 }
 
@@ -44,7 +43,8 @@ impl Watch {
         if at_s != self.at_s {
             (self.at_s, self.then) = (at_s, used);
         }
-        // Whoever rests wakes for a moment now and then, and may have to wait for that, too.
+        // An idle process still wakes briefly and may wait for a CPU then, so ignore small
+        // increases.
         if used >= self.worked.0.used + Duration::from_millis(50)
             || waited >= self.worked.0.waited + Duration::from_secs(5)
         {
@@ -63,17 +63,18 @@ impl Watch {
 impl Share {
     fn of(pid: u32) -> Share {
         let text = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-        // The name before it may hold anything but this (proc_pid_stat(5)).
+        // Skip to the last `) `, since the command name may contain any character
+        // (proc_pid_stat(5)).
         let fields = text.rsplit_once(") ").map_or("", |(_, fields)| fields).split(' ');
         let ticks: u64 =
             fields.skip(11).take(2).filter_map(|field| field.parse::<u64>().ok()).sum();
-        // A tick is a hundredth of a second on every Linux of today.
+        // A clock tick is 10 ms on all current Linux systems.
         Share { used: Duration::from_millis(ticks * 10), waited: waited(pid) }
     }
 }
 
-/// How long the threads of a process have waited for a processor (Documentation/scheduler/sched-stats).
-/// Zero on a kernel which does not count that.
+/// Returns the total run-queue wait time of a process's threads
+/// (Documentation/scheduler/sched-stats), or zero if the kernel does not record it.
 fn waited(pid: u32) -> Duration {
     let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     let waited_ns = threads.filter_map(|thread| {
@@ -94,7 +95,7 @@ mod tests {
         let new = || Watch { pid: 0, at_s: None, then: s(0), worked: (had(0, 0), start) };
         let mut starved = new();
         for minute in 0..100 {
-            // One second takes hours, as others have the processors.
+            // One VM second takes about an hour, because other processes occupy the CPUs.
             let (share, now) = (had(0, 59 * minute), start + s(59 * minute));
             assert_eq!(starved.judge(Some(minute / 60), share, now), None);
         }

@@ -1,4 +1,4 @@
-//! An image as it was saved: blobs by name, in a tar archive or a folder.
+//! Reads blobs by name from a saved image, which is a tar archive or an OCI directory.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -8,36 +8,36 @@ use std::path::{Component, Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use tar::EntryType;
 
-/// Most bytes of a manifest or a configuration.
+/// Size limit for a manifest or an image configuration.
 const TEXT_BYTES_MAX: u64 = 4 << 20;
-/// Most entries of an archive: a file or two for each layer.
+/// Maximum number of archive entries; a saved image has only one or two per layer.
 const ENTRIES_MAX: usize = 10_000;
 
 const UNREADABLE: &str = "the file is not a tar archive in the format of `docker save`";
 
-/// A saved image.
+/// A saved container image, from which blobs are read by name.
 pub(super) enum Archive {
-    /// An OCI folder.
+    /// A directory in the OCI image layout.
     Folder(PathBuf),
-    /// `docker save`, or an OCI folder in an archive.
+    /// The output of `docker save`, or a tar archive of an OCI directory.
     Tar { path: PathBuf, places: HashMap<String, Place> },
 }
 
-/// Where a blob of an archive is.
+/// Location of a blob within a tar archive.
 pub(super) enum Place {
     Bytes {
         from: u64,
         length: u64,
     },
-    /// Old archives hold equal layers once, and links to them.
+    /// Link to another blob. Old archives store identical layers once and link to them.
     Link(String),
 }
 
 impl Archive {
-    /// Looks at what a folder or a tar archive holds.
+    /// Opens an OCI directory, or indexes the entries of a tar archive.
     ///
     /// # Errors
-    /// If it cannot be read.
+    /// If the archive cannot be read.
     pub(super) fn open(path: &Path) -> Result<Archive> {
         if path.is_dir() {
             return Ok(Archive::Folder(path.to_owned()));
@@ -72,7 +72,6 @@ impl Archive {
         Ok(Archive::Tar { path: path.to_owned(), places })
     }
 
-    /// Whether there is such a blob.
     pub(super) fn has(&self, name: &str) -> bool {
         match self {
             Archive::Folder(folder) => folder.join(plain(Path::new(name))).is_file(),
@@ -80,10 +79,10 @@ impl Archive {
         }
     }
 
-    /// A blob, and its length.
+    /// Returns a reader for the blob `name`, and its length in bytes.
     ///
     /// # Errors
-    /// If it is missing or cannot be read.
+    /// If the blob is missing or cannot be read.
     pub(super) fn blob(&self, name: &str) -> Result<(Take<BufReader<File>>, u64)> {
         let (file, length) = match self {
             Archive::Folder(folder) => {
@@ -96,7 +95,7 @@ impl Archive {
             }
             Archive::Tar { path, places } => {
                 let mut place = places.get(name);
-                // A link leads to bytes, or to another link that does.
+                // Follow a bounded chain of links.
                 for _ in 0..8 {
                     let Some(Place::Link(target)) = place else { break };
                     place = places.get(target);
@@ -112,10 +111,10 @@ impl Archive {
         Ok((BufReader::with_capacity(1 << 17, file).take(length), length))
     }
 
-    /// A short blob, as a manifest is.
+    /// Reads a small blob, such as a manifest, into memory.
     ///
     /// # Errors
-    /// As [`Archive::blob`], and if it is long.
+    /// Those of [`ImageArchive::open_blob`], and if the blob is too large.
     pub(super) fn text(&self, name: &str) -> Result<Vec<u8>> {
         let (mut blob, length) = self.blob(name)?;
         if length > TEXT_BYTES_MAX {
@@ -127,7 +126,7 @@ impl Archive {
     }
 }
 
-/// A path without `.` and `/` at its beginning. `..` takes a name away, and never leads out.
+/// Returns `path` as a relative path with `.` and `..` resolved; it never escapes the root.
 fn plain(path: &Path) -> String {
     let mut names: Vec<String> = Vec::new();
     for component in path.components() {

@@ -1,14 +1,14 @@
-//! The cache of unpacked images, and that of published releases: bounded, kept by last use, and safe
-//! to be killed at any moment.
+//! Caches unpacked images and downloaded releases. The cache is bounded, evicts the least recently
+//! used entry, and stays consistent if the process is killed at any point.
 //!
 //! ```text
-//!  KEY/root, KEY/image.json   an image, complete since its folder has this name
-//!  KEY.new/                   one on the way; whoever locks KEY.lock may remove it
-//!  KEY.lock                   held by all who use the image; its time is that of the last use
+//!  KEY/root, KEY/image.json   an image; it is complete once its directory has this name
+//!  KEY.new/                   an incomplete image; the holder of KEY.lock may remove it
+//!  KEY.lock                   held by all users of the image; its mtime is the last use
 //! ```
 //!
-//! The files of a release know their own place, so they are made there. They are complete since
-//! `image.json` is beside them.
+//! The files of a release embed their own path, so they are created in place. They are complete
+//! once `image.json` exists.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
@@ -33,32 +33,32 @@ use super::{Image, has_other_users};
 use crate::codec;
 use crate::exit::usage;
 
-/// The folder of an image's files, in its own.
+/// Name of the subdirectory of a cache entry that holds the root file system.
 pub(crate) const ROOT: &str = "root";
 const IMAGE: &str = "image.json";
 
-/// The variables that say where the cache is, and how large it may be.
+/// Environment variables that set the cache's location and size limit.
 const FOLDER_VARIABLE: &str = "SQUALL_CACHE";
 const SIZE_VARIABLE: &str = "SQUALL_CACHE_GB";
 const USUAL_GB: u64 = 10;
 const GB: u64 = 1_000_000_000;
 
-/// Locks of the images that this process uses, which go with it.
+/// Locks on the cache entries that this process uses, held until it exits.
 static IN_USE: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
-/// The cache of this user.
+/// The current user's cache of images or releases.
 pub(crate) struct Cache {
     folder: PathBuf,
     bytes_max: u64,
-    /// Whether an entry is made at its place, and lasts longer than this boot.
+    /// True if entries are created at their final path and synced, so that they survive a reboot.
     in_place: bool,
 }
 
 impl Cache {
-    /// Finds the cache of such things, and makes it if it is missing.
+    /// Opens the cache subdirectory `category`, creating it if necessary.
     ///
     /// # Errors
-    /// A usage error, if it cannot be had.
+    /// A usage error if the directory is unusable or the size limit is invalid.
     pub(crate) fn open(things: &str) -> Result<Cache> {
         let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
         let home = || Some(PathBuf::from(variable("HOME")?).join(".cache"));
@@ -89,21 +89,21 @@ impl Cache {
         Cache { folder, bytes_max, in_place: false }
     }
 
-    /// The same for files that know their own place.
+    /// Makes the cache create entries at their final path, for files that embed their own path.
     pub(crate) fn in_place(self) -> Cache {
         Cache { in_place: true, ..self }
     }
 
-    /// Whether this file lies in it.
+    /// Returns true if `file` is inside the cache directory.
     pub(crate) fn holds(&self, file: &Path) -> bool {
         file.starts_with(&self.folder)
     }
 
-    /// The image with this key. `make` fills a folder with it, if it is not here yet, and may take so
-    /// much room.
+    /// Returns the entry for `key`. On a miss, calls `populate` with a directory to fill and a size
+    /// quota.
     ///
     /// # Errors
-    /// Those of `make`, and if the cache cannot be used.
+    /// If `populate` fails or the cache is unusable.
     pub(crate) fn image(
         &self,
         key: &str,
@@ -118,9 +118,9 @@ impl Cache {
         drop(lock);
         let lock =
             self.lock(key, FlockOperation::LockExclusive)?.context("cannot lock the cache")?;
-        // Another process may have made it meanwhile.
+        // Another process may have created the entry in the meantime.
         if Unpacked::at(&folder).is_none() {
-            // What may not fit at all takes nobody's place before that is known.
+            // Evict nothing for an entry that may be too large for the cache anyway.
             self.make_room(if expected_bytes > self.bytes_max { 0 } else { expected_bytes })?;
             self.fill(key, make).map_err(|error| self.explain(error))?;
         }
@@ -137,11 +137,11 @@ impl Cache {
         let new =
             if self.in_place { place.clone() } else { self.folder.join(format!("{key}.new")) };
         remove(&new)?;
-        // One of an earlier boot.
+        // Remove a stale entry from an earlier boot.
         remove(&place)?;
         fs::create_dir_all(new.join(ROOT)).context("cannot create a directory for the image")?;
         if !self.in_place {
-            // Its programs may be set-user-ID root.
+            // Keep other users out, since the image may contain set-user-ID root programs.
             let own = fs::Permissions::from_mode(0o700);
             fs::set_permissions(&new, own)
                 .context("cannot restrict the permissions of the image directory")?;
@@ -163,7 +163,7 @@ impl Cache {
         made
     }
 
-    /// Says what to do about a disk or a cache that is full.
+    /// Turns an error from a full disk or a full cache into a usage error with a hint.
     fn explain(&self, error: anyhow::Error) -> anyhow::Error {
         let is_full = |cause: &(dyn std::error::Error + 'static)| {
             let errno = cause.downcast_ref::<Errno>().copied();
@@ -190,7 +190,7 @@ impl Cache {
         error
     }
 
-    /// The lock of a key; `None` if others hold it and the operation does not wait.
+    /// Locks the entry `key`. Returns `None` if `operation` is non-blocking and the lock is taken.
     fn lock(&self, key: &str, how: FlockOperation) -> Result<Option<File>> {
         let path = self.folder.join(format!("{key}.lock"));
         loop {
@@ -201,7 +201,8 @@ impl Cache {
                 Err(Errno::INTR) => continue,
                 locked => locked.context("cannot lock a cached image")?,
             }
-            // Who removes an image removes its lock, too.
+            // Evicting an entry unlinks its lock file, so check that this file is still the current
+            // one.
             let (held, named) = (file.metadata(), fs::metadata(&path));
             if named.is_ok_and(|named| held.is_ok_and(|held| held.ino() == named.ino())) {
                 return Ok(Some(file));
@@ -209,14 +210,14 @@ impl Cache {
         }
     }
 
-    /// Removes images that nobody uses, the one first whose last use is longest ago, until so much
-    /// fits; and whatever a killed process left.
+    /// Evicts unused entries, least recently used first, until `bytes` more fit. Also removes the
+    /// leftovers of killed processes.
     fn make_room(&self, bytes: u64) -> Result<()> {
         let mut images = Vec::new();
         for entry in fs::read_dir(&self.folder).context("cannot read the cache directory")? {
             let path = entry.context("cannot read the cache directory")?.path();
             let key = path.file_stem().and_then(OsStr::to_str).unwrap_or_default().to_owned();
-            // Another program's: each image of Squall's has its lock.
+            // Skip files of other programs: every entry of Squall's has a lock file.
             if !path.with_extension("lock").is_file() {
                 continue;
             }
@@ -228,7 +229,7 @@ impl Cache {
                         remove(&path)?;
                     }
                 }
-                // Whoever made it was killed. Who makes it now holds its lock.
+                // An incomplete entry whose lock is free was left by a killed process.
                 None if self.in_place && stored(&path).is_none() => {
                     if let Some(_lock) =
                         self.lock(&key, FlockOperation::NonBlockingLockExclusive)?
@@ -257,7 +258,8 @@ impl Cache {
             }
             let lock = self.lock(&key, FlockOperation::NonBlockingLockExclusive)?;
             if let Some(_lock) = lock {
-                // A killed removal leaves what others remove.
+                // Rename first, so that an interrupted removal leaves a directory that others clean
+                // up.
                 let gone = self.folder.join(format!("{key}.new"));
                 remove(&gone)?;
                 fs::rename(self.folder.join(&key), &gone)
@@ -271,40 +273,41 @@ impl Cache {
     }
 }
 
-/// Notes that an image is used, and keeps it until this process ends.
+/// Updates the entry's last-use time and holds its lock until this process exits.
 fn keep(lock: File, unpacked: Unpacked) -> Unpacked {
-    // Without it the image only goes earlier.
+    // Ignore errors: the entry would only be evicted sooner.
     let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
     let _ = futimens(&lock, &Timestamps { last_access: now, last_modification: now });
     IN_USE.lock().expect("no holder of this lock panics").push(lock);
     unpacked
 }
 
-/// What stands beside the files of an image.
+/// Content of a cache entry's `image.json`.
 #[derive(Serialize, Deserialize)]
 struct Kept {
-    /// When the machine was started under which it was unpacked. Nobody waited until it was on the
-    /// disk, and a power failure could have left names without their bytes. Empty: somebody waited.
+    /// Boot ID at the time of unpacking, or empty if the files were synced to disk. Unsynced files
+    /// are not trusted after a reboot, as a power failure may have lost their data.
     boot: String,
-    /// Whether the files have the owners that the image names.
+    /// True if the files have the owners that the image specifies.
     has_owners: bool,
     image: Image,
 }
 
-/// What is known of the complete image in a folder of a cache.
+/// Returns the image in a cache entry, unless the entry is incomplete, stale or lacks needed
+/// owners.
 pub(super) fn read(folder: &Path) -> Option<Image> {
     let lasts = |kept: &Kept| kept.boot.is_empty() || kept.boot == boot();
     let fits = |kept: &Kept| lasts(kept) && (kept.has_owners || !has_other_users());
     stored(folder).filter(fits).map(|kept| kept.image)
 }
 
-/// The file by which another machine knows that the files of an image are complete, and its text.
+/// Returns the path and content of an `image.json` that marks the image as complete inside a VM.
 pub(crate) fn for_another_machine(unpacked: &Unpacked) -> (PathBuf, String) {
     let kept = Kept { boot: String::new(), has_owners: true, image: unpacked.image.clone() };
     (unpacked.folder.join(IMAGE), codec::pretty(&kept))
 }
 
-/// Says that an entry is complete, once its files are on the disk.
+/// Syncs an entry's files to disk and then marks it as complete.
 fn complete(folder: &Path, kept: &Kept) -> Result<()> {
     let disk = File::open(folder).context("cannot open the release's directory")?;
     rustix::fs::syncfs(&disk).context("cannot sync the release to disk")?;
@@ -320,7 +323,7 @@ fn stored(folder: &Path) -> Option<Kept> {
     codec::from_json(&fs::read_to_string(folder.join(IMAGE)).ok()?).ok()
 }
 
-/// Names the time since the machine was started.
+/// Returns the kernel's ID of the current boot.
 fn boot() -> String {
     fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned()
 }
@@ -336,7 +339,7 @@ fn remove(folder: &Path) -> Result<()> {
     }
 }
 
-/// Lets go of what this process uses in a cache.
+/// Releases this process's locks on all entries of the cache in `dir`.
 #[cfg(test)]
 pub(super) fn forget_all_in(folder: &Path) {
     let is_there = |lock: &File| {

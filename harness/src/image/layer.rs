@@ -1,7 +1,7 @@
-//! A layer, put on those below it: what it adds, changes and takes away.
+//! Applies an image layer to a root file system, including its deletions.
 //!
-//! Source: the OCI image specification, "Image Layer Filesystem Changeset". A file `.wh.NAME` takes
-//! `NAME` away, and `.wh..wh..opq` all that lower layers have in its folder.
+//! Source: the OCI image specification, "Image Layer Filesystem Changeset". The whiteout `.wh.NAME`
+//! deletes `NAME`, and `.wh..wh..opq` deletes everything that lower layers have in its directory.
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -17,19 +17,20 @@ use tar::{Entry, EntryType};
 use super::manifest::hex;
 use super::tree::{About, Tree, inside};
 
-/// Takes a name of a lower layer away.
+/// Prefix of a whiteout, which deletes a file of a lower layer.
 const GONE: &[u8] = b".wh.";
-/// Files beside the image, of which none is a name that goes. The first takes all away.
+/// The opaque whiteout, which empties its directory, and the prefix of other special whiteouts,
+/// which are ignored.
 const OPAQUE: &[u8] = b".wh..wh..opq";
 const NOTES: &[u8] = b".wh..wh.";
 
-/// Where a file's capabilities stand in a tar archive.
+/// Key of the PAX header that holds a file's capabilities.
 const CAPABILITY: &str = "SCHILY.xattr.security.capability";
 
-/// Most files of an image.
+/// Maximum number of files in an image.
 const FILES_MAX: u64 = 5_000_000;
 
-/// What an image may still take.
+/// Bytes and files that an image may still use while it is unpacked.
 pub(crate) struct Room {
     pub(crate) bytes: u64,
     pub(super) files: u64,
@@ -51,7 +52,7 @@ impl Room {
     }
 }
 
-/// The image does not fit.
+/// Error for an image that exceeds the cache's limit on bytes or files.
 #[derive(Debug)]
 pub(crate) struct TooLarge;
 
@@ -63,7 +64,7 @@ impl std::fmt::Display for TooLarge {
 
 impl std::error::Error for TooLarge {}
 
-/// Hashes what is read.
+/// A reader that computes the SHA-256 of the bytes read through it.
 struct Hashed<R> {
     inner: R,
     hash: Sha256,
@@ -77,7 +78,8 @@ impl<R: Read> Read for Hashed<R> {
     }
 }
 
-/// A blob as the tar archive that it holds.
+/// Returns a reader that decompresses `blob` if it is gzip or zstd, and passes it through
+/// otherwise.
 pub(super) fn uncompressed<'a>(mut blob: impl BufRead + 'a) -> Result<Box<dyn Read + 'a>> {
     let begin = blob.fill_buf().context("cannot read the start of the archive")?;
     Ok(match begin {
@@ -89,10 +91,10 @@ pub(super) fn uncompressed<'a>(mut blob: impl BufRead + 'a) -> Result<Box<dyn Re
     })
 }
 
-/// Puts a layer on the tree, and checks its hash.
+/// Applies a layer to `rootfs` and verifies the layer's hash.
 ///
 /// # Errors
-/// The file at fault and the reason; the tree is then worth nothing.
+/// Names the offending file and the cause. The root file system must then be discarded.
 pub(super) fn apply(
     blob: impl BufRead,
     sha256: &str,
@@ -104,7 +106,8 @@ pub(super) fn apply(
     if applied.as_ref().is_err_and(|error| error.is::<TooLarge>()) {
         return applied;
     }
-    // What stands behind the last entry counts, too. Damage explains whatever else went wrong.
+    // The hash covers trailing bytes too. A mismatch takes priority, as it explains any other
+    // error.
     let rest = std::io::copy(&mut layer, &mut std::io::sink());
     let found = hex(&layer.hash.finalize());
     if rest.is_err() || found != sha256 {
@@ -167,7 +170,7 @@ fn apply_entry(
             tree.make_name(&path, &target)?;
         }
         EntryType::Fifo => tree.make_pipe(&path, &about)?,
-        // A node has devices of its own.
+        // Skip device files: a node gets its own /dev.
         EntryType::Char | EntryType::Block => return Ok(()),
         _ => {
             let capability = capability_of(entry)?;
@@ -176,7 +179,7 @@ fn apply_entry(
             })?;
         }
     }
-    // A file of this layer stays, and so do the folders above it.
+    // Protect this layer's file and its parent directories from the layer's own whiteouts.
     for path in path.ancestors() {
         if !own.insert(path.to_owned()) {
             break;
@@ -208,7 +211,7 @@ fn take_away(
     if own.contains(&path) { empty(tree, &path, own) } else { tree.remove(&path) }
 }
 
-/// Removes what lower layers have in a folder.
+/// Removes the entries that lower layers have in `dir`.
 fn empty(tree: &mut Tree, folder: &Path, own: &HashSet<PathBuf>) -> Result<()> {
     for name in tree.names(folder)? {
         let path = folder.join(name);

@@ -1,4 +1,4 @@
-//! What an archive says of its image: the configuration, and the layers in their order.
+//! Parses a saved image's manifest, in Docker or OCI format, into its configuration and layers.
 
 use std::path::PathBuf;
 
@@ -9,23 +9,23 @@ use sha2::{Digest, Sha256};
 use super::Config;
 use super::archive::Archive;
 
-/// An image in an archive.
+/// The configuration and layers (lowest first) of a saved image.
 pub(super) struct Manifest {
-    /// The SHA-256 of the configuration, in hexadecimal digits.
+    /// SHA-256 of the configuration, in hexadecimal.
     pub(super) id: String,
     pub(super) config: Config,
     pub(super) layers: Vec<Layer>,
 }
 
-/// A layer, lowest first.
+/// Reference to one layer of an image.
 pub(super) struct Layer {
-    /// Its name in the archive.
+    /// Name of the layer's blob in the archive.
     pub(super) blob: String,
-    /// The SHA-256 of its tar archive, uncompressed, in hexadecimal digits.
+    /// SHA-256 of the layer's uncompressed tar archive, in hexadecimal.
     pub(super) sha256: String,
 }
 
-/// This machine, as images name it.
+/// Returns the host's CPU architecture under its OCI name, such as `amd64`.
 fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -35,10 +35,10 @@ fn architecture() -> &'static str {
 }
 
 impl Manifest {
-    /// Reads the manifest of the one image for this machine.
+    /// Reads the manifest of the archive's only image for the host's architecture.
     ///
     /// # Errors
-    /// What is wrong with the archive, or why this machine cannot run the image.
+    /// If the archive is invalid or the host cannot run the image.
     pub(super) fn read(archive: &Archive) -> Result<Manifest> {
         let (config, blobs) = if archive.has("manifest.json") {
             of_docker(archive)?
@@ -56,7 +56,7 @@ impl Manifest {
         };
         let text = archive.text(&config)?;
         let id = hex(&Sha256::digest(&text));
-        // Both layouts name a configuration by its hash.
+        // Both formats name the configuration blob after its hash.
         if !config.trim_end_matches(".json").ends_with(&id) {
             bail!(
                 "the image is corrupt: the contents of `{config}` do not match the hash in its \
@@ -83,7 +83,7 @@ impl Manifest {
     }
 }
 
-/// The configuration and the layers by `manifest.json`.
+/// Returns the blob names of the configuration and the layers from Docker's `manifest.json`.
 fn of_docker(archive: &Archive) -> Result<(String, Vec<String>)> {
     let images = json(archive, "manifest.json")?;
     let images = images.as_array().map(Vec::as_slice).unwrap_or_default();
@@ -100,7 +100,8 @@ fn of_docker(archive: &Archive) -> Result<(String, Vec<String>)> {
     Ok((config.to_owned(), texts(&image["Layers"])))
 }
 
-/// The same by `index.json`, which may lead to one manifest for each kind of machine.
+/// Returns the blob names of the configuration and the layers from an OCI `index.json`, which may
+/// list one manifest per architecture.
 fn of_oci(archive: &Archive) -> Result<(String, Vec<String>)> {
     let mut index = json(archive, "index.json")?;
     for _ in 0..4 {
@@ -110,7 +111,7 @@ fn of_oci(archive: &Archive) -> Result<(String, Vec<String>)> {
             return Ok((blob_of(&index["config"])?, layers));
         }
         let all = index["manifests"].as_array().cloned().unwrap_or_default();
-        // Signatures and notes of a build say that they are for an unknown machine.
+        // Skip signatures and build attestations, whose architecture is `unknown`.
         let images: Vec<&Value> =
             all.iter().filter(|image| image["platform"]["architecture"] != "unknown").collect();
         let fits = |image: &&&Value| {
@@ -133,8 +134,8 @@ fn of_oci(archive: &Archive) -> Result<(String, Vec<String>)> {
     bail!("cannot find an image manifest by following the references in `index.json`")
 }
 
-/// Where a blob is that is named by its hash. The hash of a manifest is checked by that of the
-/// configuration, and those of layers by the configuration.
+/// Returns the blob path for an OCI descriptor. Its digest is not verified here: the configuration
+/// is checked against its own hash, and the layers against the configuration.
 fn blob_of(descriptor: &Value) -> Result<String> {
     let digest = descriptor["digest"].as_str().unwrap_or_default();
     match digest.split_once(':') {

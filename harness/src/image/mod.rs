@@ -1,15 +1,16 @@
-//! Container images: read from a file, a folder or an engine, unpacked once, and kept in a cache.
+//! Reads container images from a file, a directory or a container engine, and unpacks each once
+//! into a cache.
 //!
 //! ```text
-//!  name ─► source (file, folder, `docker save`) ─► archive (blobs by name) ─► manifest ─► layers ─► tree ─► cache
+//!  name ─► source (file, directory, `docker save`) ─► archive ─► manifest ─► layers ─► rootfs ─► cache
 //! ```
 //!
-//! The main decision: an image is unpacked by Squall itself, and the engine only hands it out. So a
-//! file needs no engine, and nodes need none either. The decision not taken was to start nodes by
-//! an engine, which has a network, a disk and processes that faults do not reach.
+//! Squall unpacks images itself and uses an engine only to export them, so neither an image file
+//! nor a node needs an engine. Nodes started by an engine would have a network, a disk and
+//! processes that faults cannot reach.
 //!
-//! Nothing is written outside the cache: each path of an image is looked up below its own root by the
-//! kernel (`RESOLVE_IN_ROOT` of openat2(2)).
+//! Unpacking never writes outside the cache: the kernel resolves each path below the image's root
+//! (`RESOLVE_IN_ROOT` of openat2(2)).
 
 mod archive;
 pub(crate) mod cache;
@@ -27,12 +28,13 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::source::{looks_like_one, open};
 pub(crate) use self::users::has_other_users;
 
-/// Who tells the user of what takes seconds. Parts that print stand above this one.
+/// Callback that tells the user about slow steps, so that this module does not depend on the output
+/// code.
 static ANNOUNCER: OnceLock<fn(&str)> = OnceLock::new();
 
-/// Has the user told of what takes seconds.
+/// Sets the callback that reports slow steps, such as unpacking an image.
 pub(crate) fn announce_by(announcer: fn(&str)) {
-    // The first one stays, as there is one terminal.
+    // Later calls are ignored, since there is only one terminal.
     let _ = ANNOUNCER.set(announcer);
 }
 
@@ -42,66 +44,65 @@ pub(crate) fn announce(what: &str) {
     }
 }
 
-/// An unpacked image.
+/// Metadata of an unpacked container image.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Image {
-    /// The name by which the user knows it.
+    /// Name or path by which the user referred to the image.
     pub(crate) name: String,
-    /// The SHA-256 of its configuration, which names the hashes of all layers.
+    /// SHA-256 of the image configuration, which lists the hashes of all layers.
     pub(crate) id: String,
-    /// How much it holds, in bytes.
+    /// Total size of the unpacked files, in bytes.
     pub(crate) bytes: u64,
-    /// What it says of the container to start.
+    /// Settings for starting a container from the image.
     pub(crate) config: Config,
 }
 
-/// What an image says of the container to start.
+/// The settings in an image that describe how to start its container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Config {
-    /// `NAME=value`.
+    /// Environment variables, as `NAME=value`.
     pub(crate) environment: Vec<String>,
-    /// The words of the program that is started …
+    /// The image's `ENTRYPOINT`: the program and its first arguments.
     pub(crate) entry_point: Vec<String>,
-    /// … and the words behind them.
+    /// The image's `CMD`: the arguments that follow the entry point.
     pub(crate) command: Vec<String>,
-    /// The folder in which it starts.
+    /// Working directory of the container.
     pub(crate) folder: PathBuf,
-    /// `name`, `1000`, or one of these with a group behind a colon. Empty: root.
+    /// User name or ID, optionally followed by `:group`. Empty means root.
     pub(crate) user: String,
-    /// Folders for data.
+    /// Data directories (`VOLUME`).
     pub(crate) volumes: Vec<PathBuf>,
-    /// TCP ports on which it serves.
+    /// Exposed TCP ports.
     pub(crate) ports: Vec<u16>,
 }
 
 impl Config {
-    /// Whether the first process is root's.
+    /// Returns true if the container's first process runs as root.
     pub(crate) fn starts_as_root(&self) -> bool {
         matches!(self.user.split(':').next(), None | Some("" | "0" | "root"))
     }
 }
 
-/// An image in the cache, which keeps it as long as this process runs.
+/// An unpacked image in the cache, which is not evicted while this process runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Unpacked {
-    /// What is known of it.
     pub(crate) image: Image,
-    /// Its folder in the cache.
+    /// The image's directory in the cache.
     pub(crate) folder: PathBuf,
 }
 
 impl Unpacked {
-    /// The image that was unpacked to this folder of the cache. `None` if the folder is another one.
+    /// Returns the image in the cache directory `dir`, or `None` if it holds no usable image.
     pub(crate) fn at(folder: &Path) -> Option<Unpacked> {
         cache::read(folder).map(|image| Unpacked { image, folder: folder.to_owned() })
     }
 
-    /// Its files.
+    /// Returns the path of the image's root file system.
     pub(crate) fn root(&self) -> PathBuf {
         self.folder.join(cache::ROOT)
     }
 
-    /// Whether it has a file, as its own programs would find it.
+    /// Returns true if `path` exists in the image, resolving symlinks within its root.
     pub(crate) fn has(&self, path: &Path) -> bool {
         let path = path.strip_prefix("/").unwrap_or(path);
         tree::Tree::open(&self.root(), false).is_ok_and(|tree| tree.has(path))

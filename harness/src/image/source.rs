@@ -1,4 +1,5 @@
-//! What a user calls an image: a file, a folder, or a name that an engine knows.
+//! Resolves an image reference, which is an archive file, an OCI directory or a name known to a
+//! container engine.
 
 use std::fs::File;
 use std::io::{BufReader, Read};
@@ -17,14 +18,14 @@ use super::tree::Tree;
 use super::{Image, Unpacked, announce, cache, has_other_users, users};
 use crate::exit::{UsageError, usage};
 
-/// The engines that can hand out an image, in the order in which they are asked.
+/// Container engines that can export an image, in the order in which they are tried.
 const ENGINES: [&str; 2] = ["docker", "podman"];
 
-/// The name of an archive on its way into the cache.
+/// File name of the temporary archive inside a cache entry.
 const SAVED: &str = "saved";
 
-/// Whether a word names an image rather than a program: an archive, an OCI folder, an unpacked image
-/// of the cache, or a name with a tag.
+/// Returns true if `reference` names an image rather than a program: an archive, an OCI directory,
+/// a cached image, or a name with a tag.
 pub(crate) fn looks_like_one(word: &Path) -> bool {
     if word.is_dir() {
         return word.join("index.json").is_file() || Unpacked::at(word).is_some();
@@ -35,10 +36,11 @@ pub(crate) fn looks_like_one(word: &Path) -> bool {
     word.to_str().is_some_and(|word| is_name(word) && word.contains(':'))
 }
 
-/// The image that this word names, from the cache or unpacked now. Files are looked for in `beside`.
+/// Returns the image for `reference`, unpacking it unless it is cached. Paths are relative to
+/// `base_dir`.
 ///
 /// # Errors
-/// A usage error with the cause, and what to type.
+/// A usage error with the cause and a suggested command.
 pub(crate) fn open(word: &str, beside: &Path) -> Result<Unpacked> {
     users::gain();
     if let Some(unpacked) = Unpacked::at(&beside.join(word)) {
@@ -71,13 +73,13 @@ fn find(cache: &Cache, word: &str, beside: &Path) -> Result<Unpacked> {
     })
 }
 
-/// Whether an engine could know this name.
+/// Returns true if `reference` has the syntax of an image name for Docker or Podman.
 fn is_name(word: &str) -> bool {
     let is_part = |letter: char| letter.is_ascii_alphanumeric() || "._-/:@".contains(letter);
     word.starts_with(|first: char| first.is_ascii_alphanumeric()) && word.chars().all(is_part)
 }
 
-/// Whether a file begins as an archive does, compressed or not.
+/// Returns true if the file starts with the magic number of tar, gzip or zstd.
 fn is_archive(path: &Path) -> bool {
     let mut begin = Vec::new();
     let read = File::open(path).and_then(|file| file.take(512).read_to_end(&mut begin));
@@ -96,7 +98,7 @@ fn of_file(cache: &Cache, name: &str, path: &Path) -> Result<Unpacked> {
             unpack(name, &archive, manifest, folder, room)
         });
     }
-    // What a compressed archive holds is seen only by reading it all, so it is known as a file.
+    // Finding the image ID would require decompressing everything, so key on the file's identity.
     let data = path.metadata().context("cannot read the archive's file metadata")?;
     let stamp =
         (data.dev(), data.ino(), data.size(), data.mtime_nsec(), data.ctime(), data.ctime_nsec());
@@ -123,7 +125,7 @@ fn of_engine(cache: &Cache, name: &str) -> Result<Unpacked> {
         let asked = ask(engine, &["image", "inspect", "--format", "{{.Id}}", name]);
         let id = match asked {
             Ok(said) => said,
-            // The other one may know it.
+            // Another engine may have the image.
             Err(Refusal::Missing) => continue,
             Err(Refusal::Said(why)) => {
                 first.get_or_insert(engine);
@@ -131,7 +133,7 @@ fn of_engine(cache: &Cache, name: &str) -> Result<Unpacked> {
                 continue;
             }
         };
-        // The same image from a file has this key, too.
+        // Key on the image ID, so that the same image from a file shares the entry.
         let id = id.trim().trim_start_matches("sha256:");
         let is_hash = id.len() == 64 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
         let key = if is_hash { id.to_owned() } else { hex(&Sha256::digest(id)) };
@@ -166,7 +168,7 @@ fn of_engine(cache: &Cache, name: &str) -> Result<Unpacked> {
     })
 }
 
-/// Why an engine has no answer.
+/// Failure of a container engine command.
 enum Refusal {
     Missing,
     Said(String),
@@ -221,7 +223,7 @@ fn is_compressed(path: &Path) -> Result<bool> {
     Ok(begin.starts_with(&[0x1f, 0x8b]) || begin == ZSTD)
 }
 
-/// About what an archive or an OCI folder needs when it is unpacked.
+/// Estimates the unpacked size of an archive or an OCI directory, in bytes.
 fn size_of(path: &Path) -> u64 {
     let files = |folder: PathBuf| std::fs::read_dir(folder).into_iter().flatten().flatten();
     match path.metadata() {

@@ -1,4 +1,4 @@
-//! Images of every layout and compression, bad ones, and what the cache keeps.
+//! Tests of container images: every layout and compression, invalid images, and cache eviction.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -16,7 +16,7 @@ mod images;
 use images::Part::{File as Bytes, Folder, Link, Name};
 use images::{layer, machine, save, save_oci};
 
-/// A folder for images, and a cache for what is unpacked.
+/// A temporary directory for image archives, with a cache for the unpacked images.
 struct Place {
     folder: TempDir,
     cache: Cache,
@@ -42,7 +42,7 @@ impl Place {
         find(&self.cache, name, self.folder.path())
     }
 
-    /// What is said of an image with these files.
+    /// Asserts that an image with these entries is rejected, and returns the error message.
     fn refusal(&self, parts: &[(&str, u32, u64, images::Part<'_>)]) -> String {
         save(&self.at("it.tar"), &[layer(parts)], machine(), &json!({}), <[u8]>::to_vec);
         let error = self.find("it.tar").expect_err("it cannot be used");
@@ -60,7 +60,7 @@ impl Place {
     }
 }
 
-/// What compresses a layer.
+/// A function that compresses a layer.
 type Pack = fn(&[u8]) -> Vec<u8>;
 
 fn gzip(bytes: &[u8]) -> Vec<u8> {
@@ -69,10 +69,10 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
     packed.finish().unwrap()
 }
 
-/// One frame of raw blocks, by RFC 8878.
+/// Wraps `bytes` in a Zstandard frame of uncompressed blocks (RFC 8878).
 fn zstd(bytes: &[u8]) -> Vec<u8> {
     let mut packed = ZSTD.to_vec();
-    // A window of 128 KiB, and no length.
+    // Frame header: no content size, and a window of 128 KiB.
     packed.extend([0x00, 0x38]);
     let blocks = bytes.chunks(100_000);
     let last = blocks.len() - 1;
@@ -138,7 +138,7 @@ fn the_cache_removes_only_its_own_and_only_for_what_may_fit() {
     assert!(place.at("cache/holiday").is_dir() && place.at("cache/draft.new").is_dir());
 }
 
-/// Every path of an image, with what it is.
+/// Maps every path below `root` to its content, its link target or `folder`.
 fn files(root: &Path) -> BTreeMap<String, String> {
     let (mut found, mut left) = (BTreeMap::new(), vec![root.to_owned()]);
     while let Some(folder) = left.pop() {
@@ -220,7 +220,7 @@ fn what_leads_outside_is_refused_and_writes_nothing() {
     assert!(said.contains(outside), "{said}");
     let said = place.refusal(&[(".wh...", 0o644, 0, Bytes(b""))]);
     assert!(said.contains("does not name the file to delete"), "{said}");
-    // A link is followed as it will be by the nodes: below the root of the image.
+    // Symlinks are resolved relative to the image's root, as the nodes will resolve them.
     let target = place.at("target");
     std::fs::create_dir(&target).unwrap();
     let target = target.display().to_string();
@@ -260,7 +260,7 @@ fn a_file_that_is_not_an_image_for_this_machine_is_refused_with_the_cause() {
     assert_eq!(place.cached(), [] as [String; 0]);
 }
 
-/// Saves an image with a file of this size, and gives its name.
+/// Saves an image called `name` that contains one file of `bytes` bytes.
 fn sized(place: &Place, name: &str, bytes: usize) {
     let file = vec![name.as_bytes()[0]; bytes];
     let files = layer(&[("file", 0o644, 0, Bytes(&file))]);
@@ -276,7 +276,7 @@ fn the_image_whose_last_use_is_longest_ago_makes_room_and_one_in_use_stays() {
     sized(&place, "large.tar", 300_000);
     let a = place.find("a.tar").unwrap();
     let b = place.find("b.tar").unwrap();
-    // Both are in use, so that nothing can go.
+    // Both cached images are in use, so neither can be evicted.
     let c = place.find("c.tar").unwrap();
     assert!(a.folder.is_dir() && b.folder.is_dir() && c.folder.is_dir());
     super::super::cache::forget_all_in(&place.at("cache"));
@@ -298,7 +298,7 @@ fn what_a_killed_process_left_is_removed_and_never_used() {
     sized(&place, "b.tar", 10);
     let a = place.find("a.tar").unwrap();
     super::super::cache::forget_all_in(&place.at("cache"));
-    // It was killed before it could give the folder its name.
+    // Simulates a process that was killed before it renamed the directory into place.
     let half = a.folder.with_extension("new");
     std::fs::rename(&a.folder, &half).unwrap();
     std::fs::write(half.join("root/file"), "half").unwrap();

@@ -1,4 +1,5 @@
-//! The files of an image as they are written: nothing lands outside their root.
+//! Creates the files of an image's root file system. All paths are resolved within that root, so
+//! that no write can escape it.
 
 use std::ffi::{CString, OsStr, OsString};
 use std::fs::File;
@@ -13,20 +14,20 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-/// Ids of users that exist in a sandbox; those above are given to nobody.
+/// Number of user IDs mapped in a sandbox. Files with a higher ID are given to `nobody`.
 const IDS: u64 = 65_536;
 const NOBODY: u32 = 65_534;
 
-/// The root of an image.
+/// Handle to the root file system of an image.
 pub(crate) struct Tree {
     root: OwnedFd,
-    /// Whether files get the owners that the image names. Only root can do that.
+    /// True if files get the owners that the image specifies, which requires root.
     owners: bool,
-    /// The folder in which the last file was written.
+    /// Cached descriptor of the directory in which the previous file was created.
     last: Option<(PathBuf, OwnedFd)>,
 }
 
-/// What a layer says of a file, beside its bytes.
+/// Mode, owner and modification time of a file in a layer.
 pub(super) struct About {
     pub(super) mode: u32,
     pub(super) uid: u64,
@@ -42,8 +43,8 @@ impl Tree {
         Ok(Tree { root, owners, last: None })
     }
 
-    /// The folder that holds a path, made if it is missing. The kernel follows links as if the root
-    /// were that of the whole machine.
+    /// Opens the parent directory of `path`, creating it if necessary, and returns it with the file
+    /// name. Symlinks are resolved within the image's root.
     fn parent(&mut self, path: &Path) -> io::Result<(OwnedFd, OsString)> {
         let name = path.file_name().unwrap_or(OsStr::new(".")).to_owned();
         let parent = path.parent().unwrap_or(Path::new(""));
@@ -73,7 +74,7 @@ impl Tree {
         )
     }
 
-    /// A folder, made with those above it if it is missing.
+    /// Opens the directory `path`, creating it and any missing parents.
     pub(crate) fn make_all(&self, path: &Path) -> io::Result<OwnedFd> {
         let mut folder = self.folder(Path::new(""))?;
         let mut done = PathBuf::new();
@@ -96,13 +97,13 @@ impl Tree {
         Ok(folder)
     }
 
-    /// Whether anything is there.
+    /// Returns true if `path` exists within the image's root.
     pub(crate) fn has(&self, path: &Path) -> bool {
         let (flags, within) = (OFlags::PATH | OFlags::CLOEXEC, ResolveFlags::IN_ROOT);
         rustix::fs::openat2(&self.root, path, flags, Mode::empty(), within).is_ok()
     }
 
-    /// Any file, made empty if it is missing.
+    /// Opens `path` with `O_PATH`, first creating an empty file if it does not exist.
     pub(crate) fn make_empty(&self, path: &Path) -> io::Result<OwnedFd> {
         let open = |flags: OFlags| {
             let flags = flags | OFlags::CLOEXEC;
@@ -113,7 +114,7 @@ impl Tree {
         match open(OFlags::PATH) {
             Err(Errno::NOENT) => {
                 self.make_all(path.parent().unwrap_or(Path::new("")))?;
-                // A link that leads nowhere has its end made.
+                // For a dangling symlink, this creates its target.
                 open(OFlags::WRONLY | OFlags::CREATE)?;
                 Ok(open(OFlags::PATH)?)
             }
@@ -121,12 +122,12 @@ impl Tree {
         }
     }
 
-    /// Removes what is there, however much it is.
+    /// Removes the file or directory tree at `path`, if there is one.
     pub(super) fn remove(&mut self, path: &Path) -> Result<()> {
         let (Some(above), Some(name)) = (path.parent(), path.file_name()) else {
             bail!("cannot remove the root directory of the image");
         };
-        // It may be the folder in which the last file was written.
+        // The cached parent directory may be among the removed ones.
         self.last = None;
         let parent = match self.folder(above) {
             Err(Errno::NOENT | Errno::NOTDIR) => return Ok(()),
@@ -140,7 +141,7 @@ impl Tree {
         }
     }
 
-    /// The names in a folder; nothing if it is missing, or a link.
+    /// Returns the file names in a directory; empty if `path` is missing or is a symlink.
     pub(super) fn names(&self, path: &Path) -> Result<Vec<OsString>> {
         let folder = match self.find(path, OFlags::NOFOLLOW) {
             Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return Ok(Vec::new()),
@@ -150,7 +151,7 @@ impl Tree {
         entries.map(|entry| Ok(entry?.file_name())).collect()
     }
 
-    /// Whether a folder stands there, and no link to one.
+    /// Returns true if `name` is a directory, without following symlinks.
     fn is_folder(parent: &OwnedFd, name: &OsStr) -> bool {
         let data = rustix::fs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW);
         data.is_ok_and(|data| FileType::from_raw_mode(data.st_mode) == FileType::Directory)
@@ -166,7 +167,7 @@ impl Tree {
         self.describe(&parent, &name, about)
     }
 
-    /// Makes an empty file, and gives it to `fill`.
+    /// Creates a file, replacing any existing one, and calls `fill` to write its content.
     pub(super) fn make_file(
         &mut self,
         path: &Path,
@@ -188,7 +189,8 @@ impl Tree {
         fill(&mut file)?;
         self.describe(&parent, &name, about)?;
         if let Some(capability) = capability.filter(|_| self.owners) {
-            // A file system that cannot keep it leaves a program with fewer rights, which says so.
+            // Ignore errors: without the capability, the program itself reports the missing
+            // privilege.
             let _ = rustix::fs::fsetxattr(
                 &file,
                 c"security.capability",
@@ -207,7 +209,7 @@ impl Tree {
         self.own(&parent, &name, about)
     }
 
-    /// Gives a file of the image another name.
+    /// Creates a hard link at `path` to the image's file `target`.
     pub(super) fn make_name(&mut self, path: &Path, of: &Path) -> Result<()> {
         let (from, file) = self.parent(of)?;
         let (parent, name) = self.parent(path)?;
@@ -229,11 +231,11 @@ impl Tree {
         self.describe(&parent, &name, about)
     }
 
-    /// Sets owner, mode and time. The owner comes first, as the kernel takes rights away with it.
+    /// Sets owner, mode and mtime. The owner comes first, because `chown` clears set-ID bits.
     fn describe(&self, parent: &OwnedFd, name: &OsStr, about: &About) -> Result<()> {
         self.own(parent, name, about)?;
-        // The name is that of a file or folder which we made or found to be no link.
-        // Where all files are its own, a node must be able to read and enter what another user could.
+        // `chmodat` follows symlinks, but `name` is known not to be one. If owners are not kept,
+        // the node owns all files, so grant the owner the access that another user would have had.
         let own = 0o600 | if about.mode & 0o111 == 0 { 0 } else { 0o100 };
         let mode = if self.owners { about.mode & 0o7777 } else { about.mode & 0o777 | own };
         rustix::fs::chmodat(parent, name, Mode::from_raw_mode(mode), AtFlags::empty())
@@ -255,15 +257,15 @@ impl Tree {
     }
 }
 
-/// An open folder as a path, for functions that want one.
+/// Returns the `/proc/self/fd` path of an open directory, for APIs that take a path.
 fn shown(folder: &OwnedFd) -> PathBuf {
     PathBuf::from(format!("/proc/self/fd/{}", folder.as_fd().as_raw_fd()))
 }
 
-/// The names of a path of a layer. An absolute one begins at the root of the image.
+/// Converts a path in a layer into a path relative to the image's root.
 ///
 /// # Errors
-/// If it leads outside.
+/// If the path contains `..`.
 pub(super) fn inside(path: &[u8]) -> Result<PathBuf> {
     let mut names = PathBuf::new();
     for name in path.split(|byte| *byte == b'/') {

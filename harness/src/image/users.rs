@@ -1,11 +1,11 @@
-//! Other users for an ordinary one, as images want them that start as root and go on as somebody else.
+//! Maps subordinate user IDs for an unprivileged user, for images that start as root and then
+//! switch to another user.
 //!
-//! The administrator gives each user a range of numbers in `/etc/subuid` and `/etc/subgid`, and the
-//! programs `newuidmap` and `newgidmap` map them into a user namespace (user_namespaces(7), subuid(5)).
-//! Root of that namespace is the user itself, so Squall starts itself again in there, and everything
-//! else goes as it does for root.
+//! The administrator assigns ID ranges in `/etc/subuid` and `/etc/subgid`, and `newuidmap` and
+//! `newgidmap` map them into a user namespace (user_namespaces(7), subuid(5)). The user is root in
+//! that namespace, so Squall re-executes itself there and then proceeds as it does for root.
 //!
-//! What other users leave in a run folder is the user's own in the end: [`give_back`].
+//! [`reclaim_ownership`] afterwards makes the user the owner of all files in a run directory.
 
 use std::fs;
 use std::io::{ErrorKind, Write};
@@ -18,45 +18,45 @@ use std::sync::OnceLock;
 use nix::sched::CloneFlags;
 use nix::unistd::{Uid, User, getegid, geteuid, getpid};
 
-/// Numbers of a sandbox, beside root's.
+/// Number of IDs that a sandbox maps in addition to root.
 const MORE_IDS: u64 = 65_535;
 
-/// Where system programs are, even if an ordinary user's PATH leaves it out.
+/// Directories of system programs, which are searched even if PATH omits them.
 const SYSTEM_FOLDERS: [&str; 3] = ["/usr/bin", "/usr/sbin", "/usr/local/bin"];
 
-/// Says to Squall itself that its root is an ordinary user.
+/// Environment variable that tells the re-executed Squall that its root is an unprivileged user.
 const MARK: &str = "SQUALL_ORDINARY_USER";
 
-/// The probe of `squall doctor` that does what [`enter`] does.
+/// Name of the `squall doctor` probe that tests [`enter_user_namespace`].
 pub(crate) const PROBE: &str = "other-users";
 
-/// What keeps this process from having other users, if somebody has asked.
+/// The reason why mapping subordinate IDs failed, once it has been attempted.
 static REFUSAL: OnceLock<Option<String>> = OnceLock::new();
 
-/// Whether this process may start itself again: a program does, and a test does not.
+/// Set if this process may re-execute itself, as the binary may and a test may not.
 static MAY_RESTART: OnceLock<()> = OnceLock::new();
 
-/// Allows this process to be started again with the same words, before it has done anything.
+/// Allows this process to re-execute itself with the same arguments. Call this before any side
+/// effects.
 pub(crate) fn allow_restart() {
-    // A second call says the same.
+    // Repeated calls are harmless.
     let _ = MAY_RESTART.set(());
 }
 
-/// Whether this process can give files to other users: root can, unless it is alone in a sandbox of an
-/// ordinary user.
+/// Returns true if this process is root in a user namespace that maps more than one user.
 pub(crate) fn has_other_users() -> bool {
     let map = fs::read_to_string("/proc/self/uid_map").unwrap_or_default();
     let count = |line: &str| line.split_whitespace().nth(2)?.parse::<u64>().ok();
     geteuid().is_root() && map.lines().filter_map(count).sum::<u64>() > 1
 }
 
-/// Why this process has no other users; `None` if it has.
+/// Returns why no other users are mapped (possibly an empty text), or `None` if they are.
 pub(crate) fn refusal() -> Option<String> {
     if has_other_users() { None } else { REFUSAL.get().cloned().flatten().or(Some(String::new())) }
 }
 
-/// Starts this process again as root of a namespace with other users, if it can be had. Does nothing
-/// for root.
+/// Re-executes this process as root of a user namespace with subordinate IDs, if possible. Does
+/// nothing for root.
 pub(super) fn gain() {
     if geteuid().is_root() || MAY_RESTART.get().is_none() {
         return;
@@ -67,7 +67,7 @@ pub(super) fn gain() {
             let error = Command::new("/proc/self/exe")
                 .args(std::env::args_os().skip(1))
                 .env(MARK, "1")
-                // Podman looks for the images of the ordinary user, as `podman unshare` has it.
+                // Make Podman use the unprivileged user's images, as `podman unshare` does.
                 .env("_CONTAINERS_USERNS_CONFIGURED", "done")
                 .env("_CONTAINERS_ROOTLESS_UID", uid_outside().to_string())
                 .exec();
@@ -76,13 +76,13 @@ pub(super) fn gain() {
     });
 }
 
-/// The user that is root here.
+/// Returns the host UID that is mapped to root in this user namespace.
 fn uid_outside() -> u32 {
     let map = fs::read_to_string("/proc/self/uid_map").unwrap_or_default();
     map.split_whitespace().nth(1).and_then(|uid| uid.parse().ok()).unwrap_or(0)
 }
 
-/// Does it in another process first, as there is no way back.
+/// Tries the ID mapping in a child process first, because `unshare` cannot be undone.
 fn probe() -> Result<(), String> {
     let asked = Command::new("/proc/self/exe")
         .args(["__probe", PROBE])
@@ -102,14 +102,14 @@ fn probe() -> Result<(), String> {
     })
 }
 
-/// Why there are no other users.
+/// Reason why subordinate IDs could not be mapped.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// This program is missing.
+    /// The named program is not installed.
     Missing(&'static str),
-    /// This file gives no numbers to this user.
+    /// The named file has no ID range for the named user.
     NoRange(&'static str, String),
-    /// The kernel or a program refuses.
+    /// The kernel or a program failed with this message.
     Said(String),
 }
 
@@ -123,10 +123,11 @@ impl std::fmt::Display for Refusal {
     }
 }
 
-/// Makes this process, which must have one thread, root of a user namespace with other users.
+/// Makes this process, which must be single-threaded, root of a user namespace with subordinate
+/// IDs.
 ///
 /// # Errors
-/// If it cannot be had. The process is then worth nothing if the cause is [`Refusal::Said`].
+/// If the IDs cannot be mapped. After [`IdMapError::Failed`], the process is unusable.
 pub(crate) fn enter() -> Result<(), Refusal> {
     let (uid, gid) = (geteuid(), getegid());
     let mut maps = Vec::new();
@@ -142,7 +143,7 @@ pub(crate) fn enter() -> Result<(), Refusal> {
     }
     let said =
         |what: &'static str| move |error: std::io::Error| Refusal::Said(format!("{what}: {error}"));
-    // Only a process that stayed outside may map more than one number.
+    // Only a process outside the namespace may map more than one ID.
     let mut mapper = Command::new("/bin/sh")
         .args(["-c", &format!("read go && {} && exec {}", maps[0], maps[1])])
         .stdin(Stdio::piped())
@@ -165,13 +166,13 @@ pub(crate) fn enter() -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The name and the number of a user, by which the files may know it.
+/// Returns the user's name and numeric ID, either of which may appear in `/etc/subuid`.
 fn names_of(uid: Uid) -> Vec<String> {
     let name = User::from_uid(uid).ok().flatten().map(|user| user.name);
     name.into_iter().chain([uid.to_string()]).collect()
 }
 
-/// The first range of the user, as far as a sandbox needs it: its first number, and how many.
+/// Returns the start and length of the user's first ID range, capped at what a sandbox needs.
 fn range(text: &str, names: &[String]) -> Option<(u32, u64)> {
     text.lines().find_map(|line| {
         let mut fields = line.trim().split(':');
@@ -181,18 +182,18 @@ fn range(text: &str, names: &[String]) -> Option<(u32, u64)> {
     })
 }
 
-/// A program of the system.
+/// Searches PATH and the system directories for `program`.
 pub(crate) fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let folders = std::env::split_paths(&path).chain(SYSTEM_FOLDERS.iter().map(PathBuf::from));
     folders.map(|folder| folder.join(program)).find(|file| file.is_file())
 }
 
-/// Makes the ordinary user who started this run the owner of all files below a folder; other users of
-/// the sandbox had some of them, and nobody but root could remove those.
+/// Recursively gives the files under `dir` to the unprivileged user who started the run, who could
+/// not otherwise delete those owned by subordinate IDs.
 ///
 /// # Errors
-/// If a file cannot be changed.
+/// If a file's owner cannot be changed.
 pub(crate) fn give_back(folder: &Path) -> std::io::Result<()> {
     if std::env::var_os(MARK).is_none() || !has_other_users() {
         return Ok(());

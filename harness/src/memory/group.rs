@@ -1,7 +1,7 @@
-//! The limit of a control group, as containers and systemd set it.
+//! Watches the cgroup memory limit, as set by containers and systemd.
 //!
-//! The kernel refuses nothing there: it ends the program with a signal once too much memory is in use.
-//! So a thread looks at what is in use, and ends the program with a sentence just before.
+//! At that limit, allocations do not fail; the kernel kills the process. So a thread polls the
+//! usage and exits with a message just before the limit is reached.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,51 +11,50 @@ use std::time::Duration;
 
 use nix::sys::signal::SigSet;
 
-/// Between two looks. In this time a program touches some ten MiB.
+/// Interval between polls. In this time, a program can touch a few tens of MiB.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// What must stay free: a share of the limit, and at least so much.
+/// Required headroom: the limit divided by this number, but at least `HEADROOM_BYTES_MIN`.
 const FREE_SHARE: u64 = 32;
 const FREE_BYTES_MIN: u64 = 16 << 20;
 
-/// Where control groups are mounted.
 const ROOT: &str = "/sys/fs/cgroup";
 
-/// A control group with a limit.
+/// A cgroup that has a memory limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Group {
     folder: PathBuf,
     limit: u64,
-    /// The line of `memory.stat` with what cannot be taken back.
+    /// Key in `memory.stat` for the memory that cannot be reclaimed.
     used: &'static str,
 }
 
-/// Looks after the limit from now on, if there is one.
+/// Starts a thread that exits the process shortly before its cgroup's memory limit, if it has one.
 pub(crate) fn watch() {
     static STARTED: Once = Once::new();
     STARTED.call_once(|| {
         let Ok(groups) = fs::read_to_string("/proc/self/cgroup") else { return };
         let Some(group) = Group::tightest(Path::new(ROOT), &groups) else { return };
         let watch = move || {
-            // They are for the threads that wait for them.
+            // Block signals, so that they reach the threads that wait for them.
             let _ = SigSet::all().thread_block();
             while !group.is_full() {
                 thread::sleep(PAUSE);
             }
             super::end_at_limit(group.limit);
         };
-        // Without it, the program ends by the signal.
+        // If the thread cannot start, the kernel's OOM killer ends the process instead.
         let _ = thread::Builder::new().name("memory".into()).spawn(watch);
     });
 }
 
 impl Group {
-    /// The group with the lowest limit of those that this process is in. `groups` is what the kernel
-    /// says of them (cgroups(7)).
+    /// Returns the cgroup with the lowest limit among this process's cgroups and their ancestors.
+    /// `groups` is the content of /proc/self/cgroup (cgroups(7)).
     fn tightest(root: &Path, groups: &str) -> Option<Group> {
         let of_line = |line: &str| {
             let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
-            // The second version has one tree, and the first one for each controller.
+            // Cgroup v2 has a single hierarchy; v1 has one per controller.
             let (tree, limit, used) = match controllers {
                 "" => (root.to_owned(), "memory.max", "anon "),
                 _ if controllers.split(',').any(|name| name == "memory") => {
@@ -63,7 +62,7 @@ impl Group {
                 }
                 _ => return None,
             };
-            // In a container, the path may be the host's, and the root is the own group.
+            // In a container, the path may be the host's, while the mount's root is our own cgroup.
             let own = tree.join(path.trim_start_matches('/'));
             let own = if own.is_dir() { own } else { tree.clone() };
             let above = own.ancestors().take_while(|folder| folder.starts_with(&tree));
@@ -73,7 +72,7 @@ impl Group {
             });
             groups.min_by_key(|group| group.limit)
         };
-        // Without a limit, the first version names the largest number of pages.
+        // Cgroup v1 reports a huge number when there is no limit.
         let is_limit = |group: &Group| group.limit < 1 << 60;
         groups.lines().filter_map(of_line).filter(is_limit).min_by_key(|group| group.limit)
     }
@@ -105,7 +104,7 @@ mod tests {
         write(root, "a/memory.stat", "anon 1000\nfile 900000000\n");
         let group = Group::tightest(root, "3:cpu:/x\n0::/a/b\n").expect("a limit");
         assert_eq!((group.limit, group.folder.as_path()), (100 << 20, root.join("a").as_path()));
-        // Files can be dropped from memory.
+        // The page cache is reclaimable, so it does not count.
         assert!(!group.is_full());
         write(root, "a/memory.stat", "anon 99000000\nfile 0\n");
         assert!(group.is_full());

@@ -1,16 +1,17 @@
-//! One text for all spellings of a state that differ in white space or in the order of keys.
+//! Canonicalises JSON, so that model states that differ only in white space or key order compare
+//! equal.
 //!
-//! Numbers and strings keep their text, so the program gets back exactly what it has written:
-//! integers of any size, and `1.0` as a float.
+//! Numbers and strings keep their text, so the program gets back exactly what it wrote: integers of
+//! any size, and `1.0` as a float.
 
 use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
 
-/// Most levels of lists and objects within each other.
+/// Maximum nesting depth of arrays and objects.
 const DEPTH_MAX: usize = 128;
 
-/// The canonical text of a value, or why it has none.
+/// Returns `value` without white space and with sorted keys. Fails if it is nested too deeply.
 pub(super) fn canonical(value: &RawValue) -> Result<String, String> {
     let mut text = String::with_capacity(value.get().len());
     write(&mut text, value.get(), 0)?;

@@ -1,8 +1,8 @@
-//! `--model-program`: a user's program as the model of a history. This file has the protocol of
-//! docs/models.md.
+//! Implements `--model-program`, which uses an external program as the model for a history. The
+//! protocol is described in docs/models.md.
 //!
-//! The checker cannot tell a program that failed from one that was stopped. So
-//! [`ModelProgram::finish`] must succeed before any verdict is shown.
+//! The checker cannot distinguish a failed program from a stopped one, so [`ModelProgram::finish`]
+//! must succeed before any verdict is shown.
 
 mod canonical;
 mod process;
@@ -21,7 +21,7 @@ use self::process::{Failure, Process};
 use crate::exit::usage;
 use crate::report::stdout;
 
-/// The protocol, for `squall check --help`.
+/// Description of the protocol for `squall check --help`.
 pub(crate) const HELP: &str = r#"A model program responds to each request on stdin with one line on stdout (see docs/models.md):
   {"request":"init"}                        {"state":STATE}
   {"request":"partition","op":OP}           {"partition":KEY}; always null to disable partitioning
@@ -30,10 +30,10 @@ pub(crate) const HELP: &str = r#"A model program responds to each request on std
 OP contains the operation's fields from the history file, plus _f, _key, _input, _output, _outcome
 ("ok", "fail" or "unknown"), _error, _process, _start and _end."#;
 
-/// Most characters of a request or an answer in an error.
+/// Maximum length of a request or response that is quoted in an error.
 const QUOTED_CHARS_MAX: usize = 1_000;
 
-/// The hint for an answer that breaks the protocol.
+/// Hint for a response that violates the protocol.
 const PROTOCOL: &str = "respond to each request with one line of JSON on stdout, and print anything else to stderr; \
      see docs/models.md";
 
@@ -41,14 +41,14 @@ const PROTOCOL: &str = "respond to each request with one line of JSON on stdout,
 pub(crate) struct ModelProgram<'a> {
     command: &'a str,
     process: Process<'a>,
-    /// Whether it gives partition keys, once it has been asked for one.
+    /// Whether the program returns partition keys; `None` until its first `partition` response.
     is_partitioned: Option<bool>,
-    /// Why it is not asked any more, and the request that it has not answered.
+    /// The first failure and the unanswered request. Once set, no more requests are sent.
     failure: Option<(Failure, String)>,
 }
 
 impl<'a> ModelProgram<'a> {
-    /// Starts a shell command.
+    /// Starts `command` in a shell as the model program.
     pub(crate) fn start(command: &'a str, limits: Limits<'a>) -> Result<ModelProgram<'a>> {
         let process = Process::start(command, limits).map_err(|error| {
             usage(format!("cannot start the model program `{command}`: {error}"), "")
@@ -56,10 +56,10 @@ impl<'a> ModelProgram<'a> {
         Ok(ModelProgram { command, process, is_partitioned: None, failure: None })
     }
 
-    /// Ends the program and shows the end of its stderr.
+    /// Terminates the program and prints the last lines of its stderr.
     ///
     /// # Errors
-    /// If it has crashed, hung or broken the protocol.
+    /// If the program crashed, hung or violated the protocol.
     pub(crate) fn finish(mut self) -> Result<()> {
         let failure = self.failure.take().or_else(|| Some((self.process.close()?, String::new())));
         for line in self.process.kill() {
@@ -103,7 +103,8 @@ impl<'a> ModelProgram<'a> {
         Err(usage(format!("the model program `{}` {what}{request}", self.command), hint))
     }
 
-    /// Sends requests. Each answer is an object of one field, whose name and value `parse` gets.
+    /// Sends a batch of requests and parses each response, a JSON object with one field, by passing
+    /// the field's name and value to `parse`. Returns `None` after any failure.
     fn ask<T>(
         &mut self,
         requests: &[String],
@@ -151,7 +152,7 @@ impl ExternalModel for ModelProgram<'_> {
             let keys = keys.ok_or(
                 r#"the response to `partition` must be {"partition": KEY}, {"partitions": [KEY, …]} or {"partition": null}"#,
             )?;
-            // Neither guess is safe: that such an operation touches all keys, or none.
+            // Reject a mix: an operation without a key might touch all keys or none.
             if *is_partitioned.get_or_insert(!keys.is_empty()) == keys.is_empty() {
                 return Err(
                     "`partition` must return a key for every operation, or null for every \
@@ -178,7 +179,7 @@ impl ExternalModel for ModelProgram<'_> {
     }
 }
 
-/// The canonical items of a list; `None` for any other value.
+/// Returns the canonical text of each item of a JSON array, or `None` if `value` is not an array.
 fn list(value: &RawValue) -> Result<Option<Vec<String>>, String> {
     let items: Option<Vec<&RawValue>> = serde_json::from_str(value.get()).ok();
     items.map(|items| items.into_iter().map(canonical).collect()).transpose()

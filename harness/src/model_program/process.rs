@@ -1,9 +1,9 @@
-//! The process of a model program: lines in, lines out, within limits of time and size.
+//! Runs a model program and exchanges lines with it, within limits on time and size.
 //!
-//! One thread serves all three pipes without blocking, so neither a large batch nor much output on
-//! stderr can deadlock. The program runs in a process group of its own, which the terminal's ctrl-C
-//! does not reach. The group's leader is a watchdog that kills it when Squall ends, however that
-//! happens.
+//! One thread serves all three pipes without blocking, so neither a large batch nor heavy stderr
+//! output can deadlock. The program has its own process group, which ctrl-C in the terminal does
+//! not reach. The group's leader is a watchdog that kills the group when Squall exits for any
+//! reason.
 
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -17,47 +17,47 @@ use rustix::process::{Pid, Signal, kill_process_group};
 
 use crate::supervise::spawn_unblocked;
 
-/// Most bytes of one answer.
+/// Maximum length of one response, in bytes.
 pub(super) const LINE_MAX: usize = 16 << 20;
 
-/// How much of the end of stderr is shown.
+/// Limits on the tail of stderr that is shown to the user.
 const STDERR_BYTES_MAX: usize = 8 << 10;
 const STDERR_LINES_MAX: usize = 20;
 
-/// The capacity of a pipe.
+/// Size of the read buffer, equal to the default capacity of a pipe.
 const READ_BYTES: usize = 64 << 10;
 
-/// How often the limits are looked at while the program is silent.
+/// Interval at which the limits are checked while waiting for output.
 const POLL_MS: u8 = 20;
 
-/// How long a program may take to exit.
+/// Time that the program is given to exit.
 const EXIT_GRACE: Duration = Duration::from_millis(500);
 
-/// Once the budget has ended, a program that has been silent for so long counts as hung.
+/// Response timeout that applies once the time budget is exhausted.
 const SILENCE_AFTER_BUDGET: Duration = Duration::from_secs(2);
 
-/// When waiting for a program ends.
+/// Conditions that end the wait for a model program's response.
 #[derive(Clone, Copy)]
 pub(crate) struct Limits<'a> {
-    /// How long one answer may take.
+    /// Time limit for one response.
     pub(crate) timeout: Duration,
-    /// Whether the user has pressed ctrl-C.
+    /// Returns true once the user has pressed ctrl-C.
     pub(crate) is_interrupted: &'a dyn Fn() -> bool,
-    /// Whether the time budget has ended.
+    /// Returns true once the time budget is exhausted.
     pub(crate) is_over_budget: &'a dyn Fn() -> bool,
 }
 
-/// Why an answer is missing.
+/// Reason why a model program gave no valid response.
 pub(super) enum Failure {
-    /// By ctrl-C or the budget; no fault of the program.
+    /// Cancelled by ctrl-C or the time budget; the program is not at fault.
     Stopped,
-    /// Its stdout has ended; with the status if it has exited too.
+    /// The program closed its stdout. Holds the exit status if it also exited.
     Exited(Option<ExitStatus>),
     Silent(Duration),
     LongLine,
-    /// It has answered a request before it could read it.
+    /// The program responded before its request had been sent completely.
     Unread,
-    /// It has printed this without a request.
+    /// The program printed this text without a request.
     Surplus(String),
     Malformed {
         answer: String,
@@ -66,7 +66,7 @@ pub(super) enum Failure {
     Io(io::Error),
 }
 
-/// A process group that is killed when this is dropped, or when Squall dies.
+/// Leader of a process group, which it kills when it is dropped or when Squall dies.
 struct Watchdog(Child);
 
 impl Watchdog {
@@ -77,7 +77,7 @@ impl Watchdog {
     }
 
     fn kill_group(&self) {
-        // Its number cannot have been reused, since the leader is reaped only on drop.
+        // The group ID cannot have been reused, since the leader is reaped only on drop.
         let _ = kill_process_group(Pid::from_child(&self.0), Signal::KILL);
     }
 }
@@ -99,11 +99,11 @@ pub(super) struct Process<'a> {
     watchdog: Watchdog,
     child: Child,
     limits: Limits<'a>,
-    /// Each pipe is `None` once it has ended.
+    /// Each pipe becomes `None` once it is closed.
     stdin: Option<ChildStdin>,
     stdout: Option<ChildStdout>,
     stderr: Option<ChildStderr>,
-    /// What has come on stdout and is no answer yet.
+    /// Bytes from stdout that have not been consumed as a response yet.
     output: Vec<u8>,
     stderr_tail: Vec<u8>,
     buffer: Vec<u8>,
@@ -114,7 +114,7 @@ impl<'a> Process<'a> {
         let watchdog = Watchdog::start()?;
         let mut command = shell(line);
         command.process_group(Pid::from_child(&watchdog.0).as_raw_nonzero().get());
-        // A forgotten flush is the most common mistake.
+        // Forgetting to flush stdout is the most common mistake in model programs.
         command.env("PYTHONUNBUFFERED", "1");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = spawn_unblocked(&mut command)?;
@@ -127,7 +127,7 @@ impl<'a> Process<'a> {
         Ok(Process { watchdog, child, limits, stdin, stdout, stderr, output, stderr_tail, buffer })
     }
 
-    /// Sends each request as a line, and hands one line for each to `accept`, which may refuse it
+    /// Sends each request as a line and passes each response line to `accept`, which may reject it
     /// with a reason.
     pub(super) fn exchange(
         &mut self,
@@ -165,8 +165,8 @@ impl<'a> Process<'a> {
         self.surplus().map_or(Ok(()), Err)
     }
 
-    /// Ends the program's input. Any further output shows that answers and requests were out of
-    /// step.
+    /// Closes the program's stdin. Any further output means that responses and requests were out of
+    /// step, and is returned as a failure.
     pub(super) fn close(&mut self) -> Option<Failure> {
         self.stdin = None;
         let began = Instant::now();
@@ -178,10 +178,10 @@ impl<'a> Process<'a> {
         self.surplus()
     }
 
-    /// Kills the program with all that it has started, and returns the last lines of its stderr.
+    /// Kills the program and its descendants, and returns the last lines of its stderr.
     pub(super) fn kill(mut self) -> Vec<String> {
         self.watchdog.kill_group();
-        // It may have left the group.
+        // The program may have left the process group.
         let _ = self.child.kill();
         let _ = self.child.wait();
         let _ = self.read_stderr();
@@ -190,8 +190,8 @@ impl<'a> Process<'a> {
         text.lines().skip(skipped).map(str::to_owned).collect()
     }
 
-    /// The budget never ends the wait for an answer at once: a program that hangs must be an error,
-    /// not an unknown verdict.
+    /// Fails on an interruption, a timeout or an exhausted budget. The budget only shortens a
+    /// pending wait, so that a hung program gives an error rather than an unknown verdict.
     fn check_limits(&self, silence: Duration, is_waiting: bool) -> Result<(), Failure> {
         let Limits { timeout, is_interrupted, is_over_budget } = self.limits;
         let is_over_budget = is_over_budget();
@@ -205,12 +205,12 @@ impl<'a> Process<'a> {
         }
     }
 
-    /// Writes what fits, waits briefly for the program, and reads what has come.
+    /// Writes as much of `unsent` as fits, polls briefly, and reads any available output.
     fn transfer(&mut self, unsent: &mut &[u8]) -> io::Result<()> {
         if let Some(stdin) = self.stdin.as_mut().filter(|_| !unsent.is_empty()) {
             match stdin.write(unsent) {
                 Ok(count) => *unsent = &unsent[count..],
-                // Its output and its exit status say more.
+                // Ignore a broken pipe: the program's output and exit status are more informative.
                 Err(error) if error.kind() == io::ErrorKind::BrokenPipe => self.stdin = None,
                 Err(error) if is_transient(&error) => {}
                 Err(error) => return Err(error),
@@ -257,7 +257,7 @@ fn fd(pipe: &Option<impl AsFd>) -> Option<BorrowedFd<'_>> {
     pipe.as_ref().map(AsFd::as_fd)
 }
 
-/// What a pipe holds now. A pipe that has ended is dropped.
+/// Reads the bytes available in a non-blocking pipe, and sets `pipe` to `None` at end of file.
 fn read<'b>(pipe: &mut Option<impl Read>, buffer: &'b mut [u8]) -> io::Result<&'b [u8]> {
     match pipe.as_mut().map_or(Ok(0), |pipe| pipe.read(buffer)) {
         Ok(0) => *pipe = None,

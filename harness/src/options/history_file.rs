@@ -1,5 +1,4 @@
-//! Reading a history that the user names: ours or anybody's, and what only the user can say about
-//! it.
+//! Reads a history file in any supported format, with the options that say how to interpret it.
 
 mod source;
 
@@ -22,7 +21,7 @@ use crate::report::stdout;
 use crate::results::results_error;
 use crate::results::{self, Input, STANDARD_INPUT};
 
-/// What can be read, below the flags of `squall check --help`.
+/// Description of the history formats, shown at the end of `squall check --help`.
 pub(crate) const FORMATS: &str = r#"History formats (plain or gzip-compressed, in UTF-8 or UTF-16):
   squall        one JSON object per line, two lines per operation (first example below)
   operations    one JSON object per operation (second example below)
@@ -134,7 +133,7 @@ enum Tuples {
 }
 
 impl HistoryArgs {
-    /// Whether the user left all of it open; a store that begins with nothing may be named.
+    /// Returns true if all options have their defaults; `--init nil` also counts as a default.
     pub(crate) fn is_usual(&self) -> bool {
         let MeaningArgs { independent, init, order, fields, values, strict } = &self.meaning;
         self.format.is_none()
@@ -146,9 +145,9 @@ impl HistoryArgs {
             && (init.is_none() || self.begins_empty())
     }
 
-    /// What the user says about the names in the file.
+    /// Returns the field name mapping from all `--fields` options, the model and the strictness.
     fn field_names(&self) -> FieldNames {
-        // An option that was proposed may stand behind those that were typed before.
+        // Merge repeated options, since a user may append a suggested `--fields` to earlier ones.
         let names =
             self.meaning.fields.iter().cloned().fold(FieldNames::default(), FieldNames::and);
         let names = self.model.into_iter().fold(names, FieldNames::for_model);
@@ -156,20 +155,20 @@ impl HistoryArgs {
         if self.meaning.strict { names.strict() } else { names }
     }
 
-    /// Whether the user said that registers begin with nothing.
+    /// Returns true if the user passed `--init nil`.
     pub(crate) fn begins_empty(&self) -> bool {
         self.meaning.init.is_some() && self.meaning.init == EdnValue::parse("nil")
     }
 }
 
-/// One form of EDN that the user typed.
+/// Parses a command-line argument as a single EDN value.
 pub(crate) fn edn_value(text: &str) -> Result<EdnValue, String> {
     EdnValue::parse(text)
         .ok_or_else(|| "expected one EDN value: nil, 0, \"a\", :empty, …".to_owned())
 }
 
-/// Finds what the user named, and says on stderr which history it is if that was a folder of
-/// another tool.
+/// Resolves `location` to a run directory or a history file, unpacking a packed run. If it is
+/// another tool's directory, prints which file is used.
 pub(crate) fn open(named: &Path, out_dir: &Path) -> Result<Input> {
     let input = results::open(named, out_dir).map_err(results_error)?;
     if let Input::File(path) = &input
@@ -188,7 +187,7 @@ pub(crate) fn open(named: &Path, out_dir: &Path) -> Result<Input> {
     Ok(input)
 }
 
-/// Unpacks a run of another machine, and says what is missing and what can still be done.
+/// Unpacks a packed run, and prints which parts are missing and what remains possible.
 fn unpack(file: &Path, out_dir: &Path) -> Result<Input> {
     let Unpacked { folder, faults } = pack::unpack(file, out_dir)?;
     stdout::note(&format!("unpacked to {}", folder.root().display()));
@@ -204,7 +203,7 @@ fn unpack(file: &Path, out_dir: &Path) -> Result<Input> {
     Ok(Input::Folder(folder))
 }
 
-/// Refuses to name a history that cannot be read twice, as a proof must.
+/// Rejects standard input and directories, because a proof must read the history twice.
 pub(crate) fn refuse_unnamed(path: &Path) -> Result<()> {
     if path == Path::new(STANDARD_INPUT) || path.is_dir() {
         return Err(usage(
@@ -216,12 +215,12 @@ pub(crate) fn refuse_unnamed(path: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Reads the history at `path` as it is most likely meant.
+/// Reads the history at `path` in its most likely interpretation.
 pub(crate) fn read(path: &Path, args: &HistoryArgs) -> Result<History> {
     Ok(understand(path, args)?.main.history)
 }
 
-/// Refuses a history whose meaning would be lost in `what`: an export or a proof.
+/// Rejects a history with a field that `output_kind` (an export or a proof) cannot represent.
 pub(crate) fn refuse_unportable(history: &History, what: &str) -> Result<()> {
     history.unportable_field().map_or(Ok(()), |field| {
         Err(usage(
@@ -231,24 +230,24 @@ pub(crate) fn refuse_unportable(history: &History, what: &str) -> Result<()> {
     })
 }
 
-/// Which format a file was taken for.
+/// Returns the note that tells the user which format was detected.
 pub(crate) fn read_as(format: Format) -> String {
     format!("read as {} (`--format {}`)", format.describe(), format.name())
 }
 
-/// What a file holds.
+/// The parsed content of a history file.
 pub(crate) enum Contents {
-    /// Transactions that are judged without their history.
+    /// Transactions that are checked directly, without building a general history.
     Transactions(Box<TransactionFile>),
-    /// Anything else.
+    /// A general history, in each of its possible interpretations.
     History(Box<Interpretations>),
 }
 
-/// Operations that are judged before a person can ask for it, unless a search is needed.
+/// Up to this many operations, a check is practically instant unless it needs a search.
 const OPERATIONS_FEW: usize = 10_000;
 
 impl Contents {
-    /// Whether judging may take long, however easy it is.
+    /// Returns true if the input is so large that even an easy check may take a while.
     pub(crate) fn is_large(&self) -> bool {
         let n_operations = match self {
             Contents::Transactions(file) => file.len(),
@@ -258,8 +257,8 @@ impl Contents {
     }
 }
 
-/// Reads the history at `path`, and says on stderr what it took it for if it is not our own.
-/// `fits` says whether transactions can be judged without their history.
+/// Reads the file at `path` and prints its format unless it is Squall's. `can_check_directly`
+/// decides whether a file of transactions can be checked without building a history.
 pub(crate) fn contents(
     path: &Path,
     args: &HistoryArgs,
@@ -287,8 +286,8 @@ fn say_what_was_read(format: Format, notes: &[String]) {
     notes.iter().for_each(|note| stdout::note(note));
 }
 
-/// Reads the history at `path` in every way that it can be understood, and says on stderr what it
-/// took it for if it is not our own.
+/// Reads the history at `path` in every plausible interpretation, and prints its format unless it
+/// is Squall's.
 pub(crate) fn understand(path: &Path, args: &HistoryArgs) -> Result<Interpretations> {
     let source = Source::open(path).and_then(Source::again);
     understand_bytes(source.map_err(|error| unreadable(path, &error))?, path, args)
@@ -319,13 +318,13 @@ fn understand_bytes(source: Bytes, path: &Path, args: &HistoryArgs) -> Result<In
         By::Lines => Order::Lines,
     });
     let import = formats::understand(source, &options, order).map_err(|error| {
-        // An error that says what to type needs no other hint.
+        // An error that already suggests an option needs no further hint.
         let says_it = error.to_string().contains("type `");
         let hint = "`squall check --help` lists the formats; choose one with `--format`";
         let hint = if says_it { "" } else { hint };
         usage(format!("{}: {error}", path.display()), hint)
     })?;
-    // Who names the format knows it.
+    // Do not announce a format that the user specified.
     say_what_was_read(options.format.map_or(import.format, |_| Format::Squall), &import.notes);
     Ok(import.interpretations)
 }

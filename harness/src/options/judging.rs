@@ -1,8 +1,7 @@
-//! What the user may say about judging: by which model, and at what cost.
+//! Defines the command-line options of the checker: the model and the budget.
 //!
-//! Memory and configurations are limits within the search, so what they end is the same on every
-//! machine. Time is a question that the search asks from time to time, answered here, because the
-//! checker has no clock.
+//! The limits on memory and configurations are counted inside the search, so they give the same
+//! result on every machine. The checker has no clock; it polls a deadline that is implemented here.
 
 use std::ffi::OsStr;
 use std::sync::LazyLock;
@@ -52,8 +51,8 @@ pub(crate) struct JudgeArgs {
     budget: Limits,
 }
 
-/// Takes the names of models, and lists them in the help. A list with their 300 other names would
-/// take a tenth of the time of a small check.
+/// Parses model names and lists them in the help. Their 300 aliases are not listed, because that
+/// would take a tenth of the time of a small check.
 #[derive(Clone)]
 struct ModelParser;
 
@@ -81,7 +80,7 @@ impl TypedValueParser for ModelParser {
 }
 
 impl JudgeArgs {
-    /// The wall clock of this judgement, which begins now.
+    /// Starts the time budget of a check and returns its deadline.
     pub(crate) fn deadline(&self) -> Deadline {
         Deadline {
             time_ms: self.budget.time_ms,
@@ -90,13 +89,13 @@ impl JudgeArgs {
         }
     }
 
-    /// How long the model program may take for one answer.
+    /// Returns the time limit for one response from the model program.
     pub(crate) fn model_timeout(&self) -> Duration {
         self.model_timeout.map_or(Duration::from_secs(10), Duration::from_millis)
     }
 
-    /// Refuses a level beside a model that has none. Counters say what increments return, and the
-    /// level outweighs what registers and lists promise.
+    /// Rejects `--level` with a model that has no isolation levels. Counter models only say what
+    /// increments return, and the level overrides the guarantees of registers and lists.
     pub(crate) fn refuse_contradiction(&self) -> Result<()> {
         match self.model {
             Some(ModelChoice::Counter | ModelChoice::PlainCounter) | None => Ok(()),
@@ -112,7 +111,7 @@ impl JudgeArgs {
         }
     }
 
-    /// How to judge; `stop` asks the deadline.
+    /// Returns the options for the checker, which polls `stop` to learn when to give up.
     pub(crate) fn judging<'a>(&self, stop: &'a (dyn Fn() -> bool + Sync)) -> Judging<'a> {
         Judging {
             model: self.model,
@@ -125,14 +124,15 @@ impl JudgeArgs {
     }
 }
 
-/// How many threads read and judge. The system is asked once, which takes it a dozen files.
+/// Returns the number of threads for parsing and checking. Cached, as the query reads a dozen
+/// files.
 pub(crate) fn threads() -> usize {
     static THREADS: LazyLock<usize> =
         LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from));
     *THREADS
 }
 
-/// When judging has to end.
+/// The time limit of one check.
 pub(crate) struct Deadline {
     time_ms: u64,
     began: Instant,
@@ -140,7 +140,8 @@ pub(crate) struct Deadline {
 }
 
 impl Deadline {
-    /// Whether it has passed. Once it has, it stays so: all keys end together.
+    /// Returns true if the deadline has passed. The result is latched, so that all keys stop
+    /// together.
     pub(crate) fn passed(&self) -> bool {
         if self.fired.load(Ordering::Relaxed) {
             return true;
@@ -152,7 +153,7 @@ impl Deadline {
         passed
     }
 
-    /// What a reader must know if it ended anything.
+    /// Returns a note for the report if the deadline cut the check short.
     pub(crate) fn note(&self) -> Option<String> {
         let fired = self.fired.load(Ordering::Relaxed);
         fired.then(|| {
@@ -164,13 +165,13 @@ impl Deadline {
         })
     }
 
-    /// How long judging has taken so far.
+    /// Returns the time since the check started.
     pub(crate) fn elapsed(&self) -> Duration {
         self.began.elapsed()
     }
 }
 
-/// A budget as it is typed.
+/// The time and memory limits given by `--budget`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Limits {
     time_ms: u64,
@@ -179,16 +180,16 @@ struct Limits {
 
 impl Default for Limits {
     fn default() -> Limits {
-        // A CI job that is stuck says so within minutes, and its machine has twice this memory.
+        // A stuck CI job should fail within minutes, and a CI machine has twice this much memory.
         Limits { time_ms: 120_000, bytes: 2 << 30 }
     }
 }
 
 impl Limits {
-    /// [`Limits::default`] as it is typed.
+    /// [`BudgetArg::default`] in command-line syntax.
     const USUAL: &'static str = "2m,2GiB";
 
-    /// `60s`, `2GiB`, `60s,2GiB` or `2GiB,60s`; what is left out is as usual.
+    /// Parses `60s`, `2GiB`, `60s,2GiB` or `2GiB,60s`. An omitted limit keeps its default.
     fn parse(text: &str) -> Result<Limits, String> {
         let (mut time_ms, mut bytes) = (None, None);
         for part in text.split(',').map(str::trim) {
@@ -222,7 +223,7 @@ impl Limits {
     }
 }
 
-/// Units of memory, in bytes.
+/// Size suffixes and their values in bytes.
 const UNITS: [(&str, u64); 7] = [
     ("KiB", 1 << 10),
     ("MiB", 1 << 20),
@@ -233,7 +234,7 @@ const UNITS: [(&str, u64); 7] = [
     ("B", 1),
 ];
 
-/// A size with its unit; `None` for what is no size at all.
+/// Parses a size such as `2GiB`. Returns `None` if `text` does not end in a size unit.
 pub(crate) fn parse_bytes(text: &str) -> Option<Result<u64, String>> {
     let (number, factor) =
         UNITS.iter().find_map(|(unit, factor)| Some((text.strip_suffix(unit)?, *factor)))?;

@@ -1,5 +1,5 @@
-//! What was typed, as a plan, a program, a history or a budget. All commands, and all that starts runs
-//! by words of `squall run`, read their options here.
+//! Turns command-line options into a plan, a program, a history or a budget. All commands share
+//! this code, as does everything that starts runs from `squall run` arguments.
 
 pub(crate) mod history_file;
 pub(crate) mod judging;

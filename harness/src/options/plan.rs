@@ -1,4 +1,4 @@
-//! The options that decide a plan, and `squall plan`, which prints it.
+//! Defines the command-line options that determine a plan, and builds or reads the plan.
 
 mod cluster_file;
 mod faults;
@@ -281,11 +281,11 @@ impl From<DiskRules> for Rules {
     }
 }
 
-/// Longest plan that is read: 100,000 injections.
+/// Size limit for a plan file, enough for 100,000 injections.
 const PLAN_BYTES_MAX: u64 = 32 << 20;
 
-/// Ids of [`PlanArgs`], none of which goes with a ready plan, but for the first: a cluster file may
-/// have changed since the plan was made.
+/// Argument IDs of [`PlanArgs`]. All conflict with `--plan` except the first, because a cluster
+/// file may have changed since the plan was made.
 pub(crate) const PLAN_ARGUMENTS: [&str; 43 + topology::ARGUMENTS.len()] = [
     "system",
     "seed",
@@ -339,18 +339,18 @@ pub(crate) const PLAN_ARGUMENTS: [&str; 43 + topology::ARGUMENTS.len()] = [
     topology::ARGUMENTS[6],
 ];
 
-/// The plan that `squall run` would draw for these words, a seed among them.
+/// Returns the plan that `squall run` would generate for `args`, which may include a seed.
 ///
 /// # Errors
-/// A usage error, as if they had been typed.
+/// The usage error that `squall run` would report.
 pub(crate) fn of_words(words: &[String]) -> Result<Plan> {
     of_words_and_program(words).map(|(plan, _)| plan)
 }
 
-/// The same, and the program under test if the words name one.
+/// Returns the plan for `args`, and the program under test if `args` names one.
 ///
 /// # Errors
-/// As [`of_words`].
+/// Those of [`plan_from_args`].
 pub(crate) fn of_words_and_program(words: &[String]) -> Result<(Plan, Option<PathBuf>)> {
     let Typed { plan, program, upgrade } = parse(words)?;
     let mut plan = plan.plan(plan.seed.map_or_else(draw_seed, Ok)?)?;
@@ -372,27 +372,27 @@ pub(crate) struct Typed {
     upgrade: UpgradeArgs,
 }
 
-/// What these words say, as if they had been typed.
+/// Parses the arguments of `squall run` that determine the plan and the program.
 pub(crate) fn parse(words: &[String]) -> Result<Typed> {
     let words = std::iter::once("plan").chain(words.iter().map(String::as_str));
     <Typed as clap::Parser>::try_parse_from(words).map_err(|error| {
         let said = error.to_string();
         let first = said.lines().next().unwrap_or_default().trim_start_matches("error: ");
-        // clap names the word that was meant below.
+        // Keep clap's spelling suggestion, which is on a later line.
         let tip = said.lines().find_map(|line| line.trim().strip_prefix("tip: "));
         let tip = tip.map(|tip| format!("; {tip}")).unwrap_or_default();
         usage(format!("{first}{tip}"), "see `squall run --help`")
     })
 }
 
-/// Most fields and list items of a plan, counted by their punctuation. Parsed, each takes hundreds
-/// of bytes.
+/// Maximum number of fields and list items in a plan, estimated from its punctuation. Each takes
+/// hundreds of bytes once parsed.
 const PLAN_ITEMS_MAX: usize = 5_000_000;
 
 /// Reads a plan from a file, or from standard input if the path is `-`.
 ///
 /// # Errors
-/// A usage error that names file, line, column and word; or what the file is, if it is not a plan.
+/// A usage error with the file, line and column, or with the kind of file if it is not a plan.
 pub(crate) fn read(path: &Path) -> Result<Plan> {
     let refuse = |what: &str, hint: &str| usage(format!("{}: {what}", path.display()), hint);
     let text = read_text(path, PLAN_BYTES_MAX).map_err(|error| refuse(&error, ""))?;
@@ -404,7 +404,7 @@ pub(crate) fn read(path: &Path) -> Result<Plan> {
             "",
         ));
     }
-    // A plan in JSON begins with a brace, one in TOML cannot.
+    // A JSON plan starts with a brace; a TOML plan cannot.
     let plan = if text.trim_start().starts_with('{') {
         Plan::from_json(&text)
     } else {
@@ -419,10 +419,10 @@ pub(crate) fn read(path: &Path) -> Result<Plan> {
     })
 }
 
-/// The plan with what a cluster file says now. Its faults and its load stay.
+/// Replaces the plan's copy of the cluster file with `file`, keeping its faults and workload.
 ///
 /// # Errors
-/// A usage error, if the plan is for another kind of system, or does not fit to the file.
+/// A usage error if the plan is for another kind of system or is incompatible with the file.
 pub(crate) fn with_cluster_file(mut plan: Plan, file: &Path) -> Result<Plan> {
     let SystemPlan::ClusterFile(then) = &plan.system else {
         let name = plan.system.name();
@@ -436,7 +436,7 @@ pub(crate) fn with_cluster_file(mut plan: Plan, file: &Path) -> Result<Plan> {
     };
     let flushes = then.cluster.usual.flush_after_setup;
     plan.system = read_cluster_file(file, then.nodes)?;
-    // The command line of the plan may have asked for it.
+    // Preserve `--flush-after-setup` from the command line that created the plan.
     if let SystemPlan::ClusterFile(now) = &mut plan.system {
         now.cluster.usual.flush_after_setup |= flushes;
     }
@@ -444,16 +444,16 @@ pub(crate) fn with_cluster_file(mut plan: Plan, file: &Path) -> Result<Plan> {
     Ok(plan)
 }
 
-/// The cluster file of a plan, if it is still at its place.
+/// Returns the path of the plan's cluster file, if that file still exists.
 pub(crate) fn cluster_file_of(plan: &Plan) -> Option<String> {
     let SystemPlan::ClusterFile(then) = &plan.system else { return None };
     Some(then.file()?.display().to_string())
 }
 
-/// The plan of a run that these words make: one that is drawn, or that of a file.
+/// Returns the plan for `squall run` with `args`: read from `--plan=FILE`, or else generated.
 ///
 /// # Errors
-/// As [`of_words`] and [`read`].
+/// Those of [`plan_from_args`] and [`read_plan`].
 pub(crate) fn of_run(words: &[String]) -> Result<Plan> {
     let Some(plan) = words.iter().find_map(|word| word.strip_prefix("--plan=")) else {
         return of_words(words);
@@ -465,8 +465,7 @@ pub(crate) fn of_run(words: &[String]) -> Result<Plan> {
     }
 }
 
-/// Warns of a plan under which clients can hardly get anything done, and of settings without
-/// effect.
+/// Warns about settings that have no effect, and about faults that leave no majority for too long.
 pub(crate) fn say_doubts(plan: &Plan) {
     let idle = plan.topology.iter().flat_map(Topology::idle_latencies);
     idle.for_each(|why| stdout::note(&why));
@@ -487,10 +486,10 @@ pub(crate) fn say_doubts(plan: &Plan) {
 }
 
 impl PlanArgs {
-    /// The plan for a seed.
+    /// Generates the plan for `seed` from these options.
     ///
     /// # Errors
-    /// A usage error for values that do not fit together.
+    /// A usage error if the options are inconsistent.
     pub(crate) fn plan(&self, seed: u64) -> Result<Plan> {
         let topology = self.topology.open()?;
         let system = self.system_plan(topology.as_ref())?;
@@ -540,16 +539,16 @@ impl PlanArgs {
         Ok(plan)
     }
 
-    /// What nodes are in, behind and beside. Who says nothing of spare nodes gets as many as the
-    /// faults can use.
+    /// Describes the nodes' surroundings: topology, load balancer and spares. Spares are available
+    /// unless `--spares 0` is given.
     fn site<'a>(&self, topology: Option<&'a Topology>) -> Site<'a> {
         Site { topology, balancer: self.topology.lb, spares: self.spares != Some(0) }
     }
 
-    /// The ready plan, for the system that is named beside it.
+    /// Applies the cluster file named on the command line, if any, to an existing plan.
     ///
     /// # Errors
-    /// A usage error, if that is not a cluster file, or the plan does not fit to it.
+    /// A usage error if the named system is not a cluster file or is incompatible with the plan.
     pub(crate) fn adapt(&self, plan: Plan) -> Result<Plan> {
         match self.system.as_deref() {
             Some(file) if is_cluster_file(file) => with_cluster_file(plan, Path::new(file)),

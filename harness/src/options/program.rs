@@ -1,4 +1,4 @@
-//! `--program`: the program under test, for all commands that start runs.
+//! Defines `--program`, which names the program under test for all commands that start runs.
 
 use std::path::{Path, PathBuf};
 
@@ -22,19 +22,19 @@ pub(crate) struct ProgramArgs {
 }
 
 impl ProgramArgs {
-    /// The program of one run, if the user names one.
+    /// Returns the program given by `--program`, if any.
     ///
     /// # Errors
-    /// A usage error, if it cannot be tested as this system.
+    /// A usage error if the program cannot be tested as `system`.
     pub(crate) fn of(&self, system: &SystemPlan) -> Result<Option<Program>> {
         self.program.as_deref().map(|path| Program::named(path, system)).transpose()
     }
 
-    /// The program that a run must be handed: the one that the user names, or the unpacked image of a
-    /// cluster file.
+    /// Returns the program to pass to a run: `--program`, or else the cluster file's unpacked
+    /// image.
     ///
     /// # Errors
-    /// A usage error, if it cannot be had or tested.
+    /// A usage error if the program is unavailable or cannot be tested.
     pub(crate) fn to_run(&self, system: &SystemPlan) -> Result<Option<Program>> {
         let program = match self.of(system)? {
             None if system.has_image() => Program::usual(system).map(Some),
@@ -56,11 +56,11 @@ impl ProgramArgs {
         Ok(program)
     }
 
-    /// The program to add to each of these runs, which are given as words of `squall run`. One that
-    /// names its own program, or tests another system, gets none.
+    /// Returns the program to add to each run, given as `squall run` arguments. A run that names
+    /// its own program or tests another system gets `None`.
     ///
     /// # Errors
-    /// A usage error, if a program cannot be tested, or no run can use it.
+    /// A usage error if a program cannot be tested or no run can use it.
     pub(crate) fn of_runs(&self, runs: &[Vec<String>]) -> Result<Vec<Option<PathBuf>>> {
         let candidate = self.program.as_deref().map(Candidate::at).transpose()?;
         let mut refusal = None;
@@ -88,7 +88,7 @@ impl ProgramArgs {
     }
 }
 
-/// The option as a word of `squall run`. The path is UTF-8, or it would have been refused.
+/// Formats `program` as a `--program=` argument. Non-UTF-8 paths have been rejected earlier.
 pub(crate) fn word(program: &Path) -> String {
     format!("--program={}", program.display())
 }

@@ -1,4 +1,4 @@
-//! `--upgrade-from`: a rolling upgrade during the storm.
+//! Defines `--upgrade-from`, which tests a rolling upgrade during the fault phase.
 
 use std::path::{Path, PathBuf};
 
@@ -27,11 +27,10 @@ pub(crate) struct UpgradeArgs {
 }
 
 impl UpgradeArgs {
-    /// What the nodes begin with, if the user asks for an upgrade.
+    /// Returns the upgrade, including the old program, if `--upgrade-from` was given.
     ///
     /// # Errors
-    /// A usage error, if the program cannot be tested as this system, or this build has no planted
-    /// bugs.
+    /// A usage error if the program cannot be tested as `system`, or `--schema-bug` is unavailable.
     pub(crate) fn of(&self, system: &SystemPlan) -> Result<Option<Upgrade>> {
         let Some(path) = &self.upgrade_from else { return Ok(None) };
         if self.schema_bug && !matches!(system, SystemPlan::Quorum(_)) {
@@ -49,15 +48,15 @@ impl UpgradeArgs {
         Ok(Some(Upgrade { from, schema_bug: self.schema_bug }))
     }
 
-    /// Adds the restarts to a plan that was drawn.
+    /// Adds the rolling restarts of the upgrade to a generated plan.
     ///
     /// # Errors
-    /// A usage error, if the run is too short, or the two versions do not go together.
+    /// A usage error if the run is too short or the two versions are incompatible.
     pub(crate) fn add_to(&self, plan: &mut Plan, program: Option<&Program>) -> Result<()> {
         let Some(upgrade) = self.of(&plan.system)? else { return Ok(()) };
         let new = match program {
             Some(program) => program.version.clone(),
-            // A store that a cluster file describes may have no program of its own.
+            // A store described by a cluster file may have no program, and hence no version.
             None => plan.system.settings().usual_program().map(|it| it.1).unwrap_or_default(),
         };
         let and_back = plan.system.settings().upgrades(&upgrade.from.version, &new);
@@ -65,7 +64,7 @@ impl UpgradeArgs {
         add_restarts(plan, and_back).map_err(|why| usage(why, ""))
     }
 
-    /// The options as words of `squall run`.
+    /// Returns these options as arguments for `squall run`.
     pub(crate) fn words(&self) -> Vec<String> {
         let from = self.upgrade_from.as_deref().map(word);
         from.into_iter().chain(self.schema_bug.then(|| "--schema-bug".to_owned())).collect()
@@ -76,7 +75,7 @@ fn word(program: &Path) -> String {
     format!("--upgrade-from={}", program.display())
 }
 
-/// The words that repeat the upgrade of a saved run.
+/// Returns the `squall run` arguments that repeat a saved run's upgrade, if it had one.
 pub(crate) fn words_of(folder: &RunFolder) -> Vec<String> {
     let Ok(Some(upgrade)) = Upgrade::in_folder(folder) else { return Vec::new() };
     let args =

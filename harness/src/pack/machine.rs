@@ -1,26 +1,26 @@
-//! The machine of a run, as far as it can change what comes of it.
+//! Records the properties of the host that can affect a run's outcome.
 
 use serde::{Deserialize, Serialize};
 
 use crate::results::{RunFolder, stored};
 
-/// The field with the format of that file.
+/// Name of the format version field in `machine.json`.
 pub(crate) const MACHINE: &str = "squall_machine";
 
-/// What stands in `machine.json` of a run folder.
+/// Description of the host of a run, as stored in its `machine.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Machine {
-    /// Version of Squall that made the run.
+    /// Build ID of the Squall executable that performed the run.
     pub(crate) squall: String,
-    /// Release of the kernel.
+    /// Kernel release, as printed by `uname -r`.
     pub(crate) kernel: String,
     pub(crate) architecture: String,
-    /// Processors that the run could use.
+    /// Number of CPUs available to the run.
     pub(crate) processors: usize,
 }
 
 impl Machine {
-    /// This one.
+    /// Describes the host on which this process runs.
     pub(crate) fn here() -> Machine {
         let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
         Machine {
@@ -31,12 +31,12 @@ impl Machine {
         }
     }
 
-    /// That of a run, as its folder says.
+    /// Reads the host description from a run directory, if it has a valid one.
     pub(crate) fn of_run(folder: &RunFolder) -> Option<Machine> {
         stored::read(&folder.machine(), MACHINE).ok()?
     }
 
-    /// What is another on the machine of the run, one phrase each.
+    /// Returns one phrase for each property in which this host differs from the host of `run`.
     pub(crate) fn differences(&self, run: &Machine) -> Vec<String> {
         let facts = [
             ("Squall", &self.squall, &run.squall),

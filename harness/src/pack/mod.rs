@@ -1,9 +1,8 @@
-//! A run as one file, for another machine: an archive (`.tar.gz`) of its folder without the nodes'
-//! data, with a list of all files and their hashes at its beginning.
+//! Packs a run into one `.tar.gz` file for another host. The archive omits the nodes' data and
+//! starts with a manifest of all files and their hashes.
 //!
-//! A file of unknown origin is unpacked into a new folder. What has another path, or is a link, is
-//! left out, so nothing is written elsewhere. What is missing or damaged is named, and the rest is
-//! used.
+//! An archive is untrusted: it is unpacked into a new directory, and links and paths outside that
+//! directory are skipped. Missing or damaged files are reported, and the rest is used.
 
 mod machine;
 mod read;
@@ -17,25 +16,25 @@ pub(crate) use self::machine::{MACHINE, Machine};
 pub(crate) use self::read::{Unpacked, is_packed, unpack};
 pub(crate) use self::write::pack;
 
-/// Format of the list.
+/// Version of the manifest format.
 const FORMAT: u32 = 1;
 
-/// Name of the list in the archive, below the folder of the run.
+/// File name of the manifest, inside the archive's run directory.
 const LIST: &str = "pack.json";
 
-/// What is in a packed run.
+/// The list of files in a packed run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct List {
     squall_pack: u32,
-    /// Name of the run's folder.
+    /// Name of the run directory.
     run: String,
-    /// The most important ones first: of a file that was cut off, they are left.
+    /// Files in order of importance, so that a truncated archive keeps the most important ones.
     files: Vec<Entry>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Entry {
-    /// Path below the run's folder.
+    /// Path relative to the run directory.
     name: String,
     bytes: u64,
     sha256: String,

@@ -1,4 +1,4 @@
-//! Unpacks the archive of a run, whoever made it.
+//! Unpacks the archive of a run, which may come from an untrusted source.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -16,34 +16,34 @@ use crate::exit::usage;
 use crate::results::RunFolder;
 use crate::systems::program::sha256;
 
-/// Most that is unpacked, in bytes and in files: a small archive can hold zeros without end.
+/// Limits on the unpacked bytes and files, as protection against decompression bombs.
 const BYTES_MAX: u64 = 8 << 30;
 const FILES_MAX: usize = 10_000;
 
-/// Longest list that is read.
+/// Size limit for the manifest.
 const LIST_BYTES_MAX: u64 = 16 << 20;
 
-/// A run that was unpacked.
+/// The directory of an unpacked run, and the problems found in its archive.
 #[derive(Debug)]
 pub(crate) struct Unpacked {
     pub(crate) folder: RunFolder,
-    /// What is missing, damaged or left out, one sentence each.
+    /// One message for each problem with missing, damaged or skipped files.
     pub(crate) faults: Vec<String>,
 }
 
-/// Whether a file is an archive as [`super::pack`] and `squall serve` write it.
+/// Returns true if the file is a gzipped tar archive, as [`super::pack`] and `squall serve` write.
 pub(crate) fn is_packed(path: &Path) -> bool {
     let mut block = [0; 512];
     let Ok(file) = File::open(path) else { return false };
-    // A decoder takes longer to make than a small history takes to read.
+    // Check the magic number first: creating a decoder takes longer than reading a small history.
     let is_gzip = file.read_exact_at(&mut block[..2], 0).is_ok() && block[..2] == [0x1f, 0x8b];
     is_gzip && GzDecoder::new(file).read_exact(&mut block).is_ok() && &block[257..262] == b"ustar"
 }
 
-/// Unpacks a run into a new folder of `out`. One that was unpacked there before is used again.
+/// Unpacks a run into a new directory under `out`, or reuses an earlier copy of the same archive.
 ///
 /// # Errors
-/// A usage error, if neither a plan nor a history is left in it, or a newer Squall made it.
+/// A usage error if the archive has neither a plan nor a history, or is from a newer Squall.
 pub(crate) fn unpack(file: &Path, out: &Path) -> Result<Unpacked> {
     let refuse = |what: String| usage(format!("{}: {what}", file.display()), "");
     let opened =
@@ -82,7 +82,7 @@ pub(crate) fn unpack(file: &Path, out: &Path) -> Result<Unpacked> {
 struct Unpacking {
     list: Option<List>,
     folder: Option<RunFolder>,
-    /// The folder into which the same file was unpacked before.
+    /// The directory into which the same archive was unpacked earlier, if any.
     again: Option<RunFolder>,
     faults: Vec<String>,
     bytes: u64,
@@ -133,8 +133,7 @@ impl Unpacking {
         Ok(())
     }
 
-    /// Writes one file. Of a file that ends too early, its beginning stays: a history can be judged
-    /// as far as it goes.
+    /// Extracts one file. A truncated file is kept, because a partial history can still be checked.
     fn write(&mut self, out: &Path, run: &str, name: &Path, from: &mut dyn Read) -> Result<()> {
         if self.folder.is_none() {
             self.folder = Some(RunFolder::create_named(out, run)?);
@@ -156,13 +155,13 @@ impl Unpacking {
         Ok(())
     }
 
-    /// Names the files that are not as they were packed.
+    /// Records the files that are missing, truncated or altered, compared with the manifest.
     fn compare(&mut self, folder: &RunFolder) {
         let Some(list) = &self.list else { return };
         let mut wrong: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for entry in &list.files {
             let path = folder.root().join(&entry.name);
-            // A name in the list is not a path that is trusted.
+            // Names in the manifest are untrusted and may point outside the run directory.
             let is_inside = inside(&Path::new("run").join(&entry.name)).is_some();
             let length = fs::metadata(&path).map(|data| data.len()).ok().filter(|_| is_inside);
             let what = match length {
@@ -178,13 +177,13 @@ impl Unpacking {
 
     fn discard(&mut self) {
         if let Some(folder) = self.folder.take() {
-            // Best effort: what is left is a folder that nobody names.
+            // Best effort: a failure only leaves an unused directory behind.
             let _ = fs::remove_dir_all(folder.root());
         }
     }
 }
 
-/// The first names, and the number of the others.
+/// Joins the first five names and appends the number of remaining ones.
 fn some_of(names: &[&str]) -> String {
     const SHOWN: usize = 5;
     let shown = names[..names.len().min(SHOWN)].join(", ");
@@ -194,7 +193,8 @@ fn some_of(names: &[&str]) -> String {
     }
 }
 
-/// The run's name and the path below it, if a path of an archive leads nowhere else.
+/// Splits an archive path into the run's name and the rest. Returns `None` if the path is absolute,
+/// contains `..` or has only one component.
 fn inside(path: &Path) -> Option<(String, PathBuf)> {
     let mut parts = Vec::new();
     for component in path.components() {
@@ -208,7 +208,7 @@ fn inside(path: &Path) -> Option<(String, PathBuf)> {
     Some((run, parts[1..].iter().collect()))
 }
 
-/// The folder of a run that was unpacked from the same file, if all of it is still there.
+/// Returns `dir` as a run if it has the same manifest, and its plans and history are complete.
 fn unpacked_before(folder: &Path, list: &str) -> Option<RunFolder> {
     let there = codec::read_file(folder.join(LIST)).ok()?;
     let files: List = codec::from_json(list).ok()?;

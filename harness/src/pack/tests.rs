@@ -1,4 +1,4 @@
-//! Runs that travel whole, cut off, altered, or as files that somebody made to do harm.
+//! Tests of packing and unpacking runs, with intact, truncated, altered and malicious archives.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -14,7 +14,7 @@ use super::*;
 use crate::exit::{USAGE, of_error};
 use crate::results::RunFolder;
 
-/// A run with a long history that does not shrink much, and its archive.
+/// Creates and packs a run with a long history that compresses poorly.
 fn packed() -> (TempDir, RunFolder, PathBuf) {
     let home = tempfile::tempdir().unwrap();
     let folder = RunFolder::create(&home.path().join("results"), "raft", 7).unwrap();
@@ -75,7 +75,7 @@ fn of_a_file_that_was_cut_off_the_first_part_is_used() {
     assert!(!is_packed(&file));
 }
 
-/// An archive of these entries.
+/// Writes a gzipped tar archive of `entries`, each a path, a type and a content or link target.
 fn archive(at: &Path, entries: &[(&str, EntryType, &str)]) {
     let mut archive =
         Builder::new(GzEncoder::new(fs::File::create(at).unwrap(), Compression::fast()));
@@ -83,7 +83,7 @@ fn archive(at: &Path, entries: &[(&str, EntryType, &str)]) {
         let mut header = Header::new_gnu();
         header.set_entry_type(*kind);
         header.set_size(if kind.is_file() { text.len() as u64 } else { 0 });
-        // By hand, as the library refuses to write such paths.
+        // The name is set directly, because the `tar` crate refuses to write unsafe paths.
         header.as_gnu_mut().unwrap().name[..path.len()].copy_from_slice(path.as_bytes());
         if !kind.is_file() {
             header.as_gnu_mut().unwrap().linkname[..text.len()].copy_from_slice(text.as_bytes());

@@ -1,4 +1,4 @@
-//! Makes the archive of a run.
+//! Writes the archive of a run, with a manifest of its files.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -15,7 +15,7 @@ use crate::codec;
 use crate::results::RunFolder;
 use crate::systems::program::sha256;
 
-/// What a run is made again from, and what it is judged by; everything else comes after it.
+/// Files needed to replay and check a run. They come first in the archive, in this order.
 const FIRST: [&str; 8] = [
     "plan.json",
     "replay.json",
@@ -27,14 +27,14 @@ const FIRST: [&str; 8] = [
     "history.jsonl",
 ];
 
-/// What is left out: the nodes' data and packets are large and say little, the binary history says
-/// nothing more than the other one.
+/// Omitted names: node data and packet captures are large and rarely useful, and the binary history
+/// duplicates the JSON one.
 const LEFT_OUT: [&str; 4] = ["data", "disks", "pcap", "history.sqh"];
 
-/// Writes a run into one file, which is replaced whole. Returns its size in bytes.
+/// Archives a run into the file `to`, replacing it atomically, and returns its size in bytes.
 ///
 /// # Errors
-/// If a file of the run cannot be read, or the archive cannot be written.
+/// If a file of the run cannot be read or the archive cannot be written.
 pub(crate) fn pack(folder: &RunFolder, to: &Path) -> Result<u64> {
     let cannot_write = || format!("cannot write {}", to.display());
     let list = list(folder)?;
@@ -45,7 +45,7 @@ pub(crate) fn pack(folder: &RunFolder, to: &Path) -> Result<u64> {
         Ok(fs::metadata(to).with_context(cannot_write)?.len())
     });
     if written.is_err() {
-        // The error that matters is the one above.
+        // Ignore a cleanup failure, so that the original error is reported.
         let _ = fs::remove_file(&beside);
     }
     written
@@ -69,7 +69,7 @@ fn list(folder: &RunFolder) -> Result<List> {
     Ok(List { squall_pack: FORMAT, run, files })
 }
 
-/// The paths of all files below a folder. Links and sockets are left out.
+/// Appends the relative paths of the files under `dir` to `names`, skipping links and sockets.
 fn collect(folder: &Path, below: &Path, names: &mut Vec<String>) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;

@@ -1,6 +1,6 @@
-//! Names of databases that people type where Squall has a system of its own.
+//! Gives a hint when the user names a real database instead of one of Squall's built-in systems.
 
-/// Databases for which `squall init` writes a cluster file, by its word for them.
+/// Databases that have a `squall init` template: the template's name and its aliases.
 const DESCRIBED: [(&str, &[&str]); 8] = [
     ("postgres", &["postgres", "postgresql", "pg"]),
     ("redis", &["redis", "valkey", "keydb"]),
@@ -12,11 +12,11 @@ const DESCRIBED: [(&str, &[&str]); 8] = [
     ("rabbitmq", &["rabbitmq", "rabbit"]),
 ];
 
-/// Stores whose N, R and W mean what those of `quorum` do.
+/// Stores whose N, R and W settings mean the same as those of `quorum`.
 const QUORUMS: [&str; 7] =
     ["cassandra", "scylla", "scylladb", "riak", "dynamo", "dynamodb", "voldemort"];
 
-/// What to do about a name that is not a system of Squall's.
+/// Returns advice on how to test a database that is not a built-in system.
 pub(crate) fn hint(name: &str) -> String {
     let name = name.to_ascii_lowercase();
     let described = DESCRIBED.iter().find(|(_, names)| names.contains(&name.as_str()));

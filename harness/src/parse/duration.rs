@@ -1,6 +1,6 @@
-//! Times as people write them.
+//! Parses durations with a unit suffix.
 
-/// Reads `15s`, `2m`, `500ms`, `1h`; a bare number is seconds.
+/// Parses `500ms`, `15s`, `2m` or `1h` into milliseconds. A bare number means seconds.
 pub(crate) fn parse_time_ms(text: &str) -> Result<u64, String> {
     let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
     let (number, unit) = text.split_at(digits);

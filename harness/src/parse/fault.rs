@@ -1,12 +1,12 @@
-//! Kinds of faults by their names.
+//! Looks up fault kinds by name.
 
 use squall_nemeses::FaultInfo;
 use squall_nemeses::fault::command;
 
-/// Looks a fault kind up.
+/// Returns the built-in or custom fault kind called `name`.
 ///
 /// # Errors
-/// Names the kinds there are.
+/// A message that lists the built-in kinds.
 pub fn fault_info(name: &str) -> Result<&'static FaultInfo, String> {
     let known = squall_nemeses::FAULTS.iter().find(|info| info.name == name);
     known.or_else(|| command::defined(name)).ok_or_else(|| {

@@ -1,4 +1,5 @@
-//! What people write, wherever they write it: times, names of faults, and files with mistakes.
+//! Parses user input that occurs in both arguments and files (durations, fault names), and suggests
+//! corrections for mistakes.
 
 pub(crate) mod database;
 pub(crate) mod duration;

@@ -1,15 +1,15 @@
-//! Where a word stands that is wrong, and which one was meant.
+//! Adds "did you mean" suggestions and source positions to error messages about a misspelt word.
 
 use squall_nemeses::FAULTS;
 use strsim::levenshtein;
 
-/// Words that mean the same as one of Squall's, however different they look.
+/// Synonyms of Squall's verdict names, which edit distance would not find.
 const SAME: [(&str, &[&str]); 2] = [
     ("invalid", &["fail", "failed", "fails", "failure", "broken", "bad", "violation"]),
     ("valid", &["pass", "passed", "passes", "ok", "good", "success"]),
 ];
 
-/// What others call Squall's faults.
+/// Other common names for Squall's fault kinds.
 const FAULTS_ELSEWHERE: [(&str, &[&str]); 9] = [
     ("kill", &["crash", "restart", "stop", "terminate", "sigkill"]),
     ("pause", &["freeze", "hang", "suspend", "sigstop", "stall"]),
@@ -22,22 +22,22 @@ const FAULTS_ELSEWHERE: [(&str, &[&str]); 9] = [
     ("memory", &["oom", "ram"]),
 ];
 
-/// Letters that may differ between a word and the one that was meant.
+/// Default maximum edit distance between a typo and its suggestion.
 const DISTANCE_MAX: usize = 3;
 
-/// The error with the likely word in place of all that are allowed. `others` are words that may stand
-/// there, beside kinds of faults and what the error itself names.
+/// Replaces the list of allowed words in `error` with the most likely one. Candidates are the fault
+/// kinds, the words quoted in `error`, and `candidates`.
 pub(crate) fn suggested<'a>(error: &str, others: impl IntoIterator<Item = &'a str>) -> String {
     suggested_within(DISTANCE_MAX, error, others)
 }
 
-/// The same with another limit on the letters that may differ.
+/// Like `with_suggestion`, but with a given maximum edit distance.
 pub(crate) fn suggested_within<'a>(
     distance_max: usize,
     error: &str,
     others: impl IntoIterator<Item = &'a str>,
 ) -> String {
-    // These name a word that is spelled right.
+    // These errors quote a word that is spelt correctly.
     if ["missing field `", "duplicate field `", "duplicate key"].iter().any(|it| error.contains(it))
     {
         return error.to_owned();
@@ -56,12 +56,12 @@ pub(crate) fn suggested_within<'a>(
     }
     let names = FAULTS.iter().map(|info| info.name);
     let names = names.chain(others);
-    // A word in which more than two thirds of the letters differ is another word, not a typo.
+    // If more than two thirds of the letters differ, it is a different word rather than a typo.
     let near = |word: &'_ str| {
         let edits = levenshtein(wrong, word);
         (1..=distance_max).contains(&edits) && 3 * edits <= 2 * word.len().min(wrong.len())
     };
-    // What the error itself names would fit there.
+    // Prefer the words that the error lists, since they are known to be valid there.
     let listed = quoted[1..].iter().copied().filter(|word| near(word));
     let nearest = listed.min_by_key(|word| levenshtein(wrong, word));
     let named = names.filter(|word| near(word)).min_by_key(|word| levenshtein(wrong, word));
@@ -69,16 +69,16 @@ pub(crate) fn suggested_within<'a>(
     said(error, wrong, meant)
 }
 
-/// The error up to the wrong word, behind which come the words that would be right, and the word that was
-/// meant.
+/// Cuts `error` after the word `wrong`, dropping its list of allowed words, and suggests
+/// `suggestion`.
 fn said(error: &str, wrong: &str, meant: &str) -> String {
     let end = error.find(wrong).map_or(error.len(), |at| at + wrong.len() + 1);
     let said = error.get(..end).unwrap_or(error).trim_end_matches([',', ';', ' ']);
     format!("{said}; did you mean `{meant}`?")
 }
 
-/// The error of a check, with the place of the word that it quotes, and what was meant as in
-/// [`suggested`].
+/// Prefixes the error of the check named `check` with the line and column of the word that it
+/// quotes, and adds a suggestion as [`with_suggestion`] does.
 pub(crate) fn placed<'a>(
     text: &str,
     check: &str,
@@ -98,7 +98,7 @@ pub(crate) fn placed<'a>(
     format!("line {line}, column {column}: {about}{what}")
 }
 
-/// The words between `backticks` or 'quotes'.
+/// Returns the words in `text` that are enclosed in backticks, or else in single quotes.
 fn quoted(text: &str) -> Vec<&str> {
     let mark = if text.contains('`') { '`' } else { '\'' };
     text.split(mark).skip(1).step_by(2).collect()

@@ -1,4 +1,4 @@
-//! Change feeds in a plan: how many, and what they need.
+//! Determines the number of change feeds in a plan, and checks that the system supports them.
 
 use serde_json::Value;
 use squall_workloads::WorkloadInfo;
@@ -6,16 +6,16 @@ use squall_workloads::WorkloadInfo;
 use super::{MIXED, Plan};
 use crate::systems::SystemPlan;
 
-/// Most feeds: each is a process of its own.
+/// Maximum number of change feeds; each runs in its own process.
 pub(crate) const FEEDS_MAX: u32 = 100;
 
-/// As many feeds as the workload `feed` has where nobody says it: one shows some keys only.
+/// Default number of change feeds. There are several, because one feed shows only some keys.
 const FEEDS_USUAL: u32 = 3;
 
-/// The field of a history's header that says what feeds do not promise.
+/// History header field that lists the guarantees that the feeds do not give.
 const NOT_PROMISED: &str = "feeds";
 
-/// What `squall list workloads` says of it.
+/// The entry for the `feed` workload in `squall list workloads`.
 pub(crate) const WORKLOAD: WorkloadInfo = WorkloadInfo {
     name: "feed",
     about: "clients read and write single keys while change feeds watch them; Squall disconnects \
@@ -23,8 +23,8 @@ pub(crate) const WORKLOAD: WorkloadInfo = WorkloadInfo {
     model: "register; feeds must not lose, duplicate, invent or reorder events",
 };
 
-/// The workload of the clients, and how many feeds there are beside them. A store that promises
-/// something of feeds by name has them in its usual run, and among all that it can do.
+/// Returns the clients' actual workload and the number of feeds. A store that declares feed
+/// guarantees gets feeds in its default workload and in `mixed`.
 pub(crate) fn of_workload<'a>(
     name: &'a str,
     feeds: Option<u32>,
@@ -40,17 +40,17 @@ pub(crate) fn of_workload<'a>(
     (name, feeds.unwrap_or(if has_feeds { FEEDS_USUAL } else { 0 }))
 }
 
-/// What the cluster file says that feeds do not promise, for the header of the history.
+/// Returns the history header field for the feed guarantees that the cluster file disclaims.
 pub(super) fn not_promised(plan: &Plan) -> Option<(String, Value)> {
     let SystemPlan::ClusterFile(settings) = &plan.system else { return None };
     let words = settings.cluster.promises.of_feeds().filter(|_| plan.feeds > 0)?;
     Some((NOT_PROMISED.to_owned(), words.into()))
 }
 
-/// Whether the system can have feeds.
+/// Checks that the system supports the plan's number of change feeds.
 ///
 /// # Errors
-/// One sentence that says what is missing.
+/// A message that says what is missing.
 pub(super) fn fit(plan: &Plan) -> Result<(), String> {
     if plan.feeds == 0 {
         return Ok(());

@@ -1,5 +1,5 @@
-//! What makes no sense in one injection of a plan that a person wrote: said before anything runs,
-//! as it could only ever be skipped.
+//! Validates the injections of a hand-written plan, so that one that could only be skipped is
+//! rejected before the run starts.
 
 use squall_nemeses::{Asks, Capability, Ground};
 
@@ -8,7 +8,8 @@ use super::{Injection, Plan};
 use crate::plan::schedule::when::When;
 
 impl Injection {
-    /// What must be known before it can be injected.
+    /// Returns the information, such as the leader, that must be looked up to choose this
+    /// injection's targets.
     pub fn asks(&self) -> Asks {
         match self.struck {
             None => self.fault.asks(),
@@ -16,7 +17,7 @@ impl Injection {
         }
     }
 
-    /// Checks what the types cannot.
+    /// Checks this injection's fault, targets, trigger and timing against the plan.
     pub(super) fn validate(&self, plan: &Plan, ground: Ground<'_>) -> Result<(), String> {
         let kind = self.fault.kind();
         if let Some(why) = impossible(self.fault.info(), &plan.system, plan.site()) {
@@ -62,7 +63,7 @@ impl Injection {
         Ok(())
     }
 
-    /// Checks that there can be whoever is to be hit.
+    /// Checks that the targeted role, such as the leader, can exist in this system.
     fn check_roles(&self, plan: &Plan) -> Result<(), String> {
         let asks = self.asks();
         let (capabilities, system) = (plan.system.capabilities(), plan.system.name());

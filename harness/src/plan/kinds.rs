@@ -1,12 +1,11 @@
-//! Kinds of faults and systems: which there are, what a system can take, and what it does not claim
-//! to survive.
+//! Decides which fault kinds a system supports, and which it does not claim to tolerate.
 
 use squall_nemeses::{Capability, FaultInfo, Mechanism, Site};
 
 use crate::systems::SystemPlan;
 
-/// Why a fault is not injected unless it is named: the system cannot take it, or does not claim to
-/// survive it.
+/// Returns why a fault is omitted unless it is named explicitly: it is impossible on the system, or
+/// the system does not claim to tolerate it.
 pub fn left_out(info: &FaultInfo, system: &SystemPlan, site: Site<'_>) -> Option<String> {
     let disclaimed = || {
         let why = system.settings().disclaims_kind(info)?;
@@ -24,7 +23,7 @@ pub fn left_out(info: &FaultInfo, system: &SystemPlan, site: Site<'_>) -> Option
     impossible(info, system, site).or_else(disclaimed).or_else(lie)
 }
 
-/// Why a fault cannot be done to a system, if so.
+/// Returns why a fault cannot be injected into `system`, or `None` if it can.
 pub fn impossible(info: &FaultInfo, system: &SystemPlan, site: Site<'_>) -> Option<String> {
     if info.mechanism == Mechanism::Commands {
         let is_own = system.settings().own_kinds().iter().any(|own| own.name == info.name);

@@ -1,14 +1,14 @@
-//! Orders that a plan leaves out: who comes first where a fault looks for nodes. Drawn from the
-//! plan's seed, once, when the plan is read; what is stored of a run says them.
+//! Fills in the node orders that a hand-written plan omits, which rank the candidate targets of a
+//! fault. They are generated from the seed when the plan is read, and stored with the run.
 
 use super::{Plan, node_names};
 use crate::seed::{generator, shuffle};
 
 impl Plan {
-    /// Draws every order that was left out, each from its injection's number alone, so that another
-    /// injection moves nothing.
+    /// Generates each omitted node order from the seed and the injection's ID alone, so that other
+    /// injections do not affect it.
     pub(super) fn draw_open_orders(&mut self) {
-        // The number of nodes sizes every order. Validation refuses such a plan afterwards.
+        // Do not allocate orders for an invalid node count; validation rejects the plan later.
         if self.system.validate().is_err() {
             return;
         }

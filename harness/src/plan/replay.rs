@@ -1,9 +1,9 @@
-//! The plan of a run that is played again on the nodes that it struck: every choice that was made
-//! while it ran stands in it.
+//! Derives a replay plan from a run, which records the targets and times that were chosen at run
+//! time.
 //!
-//! Main decision: a plan like any other, with whom each fault struck beside the fault, so that it
-//! can be read, changed and run by `--plan`. Not taken: the faults rewritten to name nodes, which
-//! would lose what they were aimed at. Events that faults wait for stay: they come when they come.
+//! It is an ordinary plan that can be edited and run with `--plan`. The targets are stored next to
+//! each fault, because rewriting the fault to name nodes would lose the role that it aimed at.
+//! Triggers are kept, so triggered faults still wait for their events.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +18,8 @@ use crate::codec;
 const NS_PER_MS: u64 = 1_000_000;
 
 impl Plan {
-    /// The plan that strikes whom this one struck in the run of that history: at the same times, in
-    /// the same order, or at the same events. What was not injected then is left out.
+    /// Returns a plan that injects the faults in `history` into the same nodes, at the same times
+    /// or triggers and in the same order. Faults that were not injected are omitted.
     pub fn replay(&self, history: &History) -> Plan {
         let timeline = Timeline::of(history);
         let began_ns = timeline.phase_began_ns("warm-up").unwrap_or(0);
@@ -61,7 +61,7 @@ impl Plan {
         }
     }
 
-    /// Two that came within a millisecond, one after the other, come so again.
+    /// Spaces out injections that fell into the same millisecond, so that their order is preserved.
     fn part(&self, schedule: &mut [Injection]) {
         let end_ms = self.timing.warm_up_ms + self.timing.storm_ms;
         let mut next_ms = 0;
@@ -80,8 +80,8 @@ mod tests {
     use super::super::tests::plan_of;
     use super::*;
 
-    /// The history of a run whose load began at 4 s, with these stages at these milliseconds of the
-    /// load.
+    /// Builds the history of a run whose load began at 4 s, with nemesis events at the given
+    /// offsets in ms.
     fn history(stages: &[(u64, Value)]) -> History {
         let mark = |ms: u64, process: &str, f: &str, value: &Value| json!({"time": (4_000 + ms) * NS_PER_MS, "type": "info", "process": process, "f": f, "value": value});
         let mut lines = vec![mark(0, "harness", "phase", &json!({"name": "warm-up"}))];

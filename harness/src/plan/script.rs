@@ -1,5 +1,5 @@
-//! Operations that clients repeat one by one, instead of drawing them from a seed: those of a saved
-//! history.
+//! Lets clients replay a fixed list of operations from a saved history, instead of generating them
+//! from a seed.
 
 use std::collections::VecDeque;
 
@@ -65,7 +65,7 @@ impl Scripted {
 }
 
 impl Plan {
-    /// What one client asks: the operations of the script, if there is one.
+    /// Returns the request generator of `client`, which follows the plan's script if there is one.
     pub(crate) fn requests(&self, workload: &OpenWorkload, client: u32) -> Box<dyn Requests> {
         match workload {
             OpenWorkload::Mixed(parts) => self.requests_of(parts, client),
@@ -83,7 +83,7 @@ impl Plan {
     }
 }
 
-/// What is left of one client's script.
+/// A client's remaining scripted operations, each with its due time in ns.
 struct Script(VecDeque<(u64, Operation)>);
 
 impl Requests for Script {

@@ -1,4 +1,4 @@
-//! What the header of a history holds of its plan.
+//! Embeds a plan's settings in the history header, and reads them back.
 
 use anyhow::Result;
 use serde_json::Value;
@@ -7,18 +7,19 @@ use super::Plan;
 use crate::codec;
 use crate::exit::usage;
 
-/// Field of a history's header that holds the plan of its run, but for the schedule: that is in the
-/// history, as it came to be.
+/// History header field that holds the run's plan, without the schedule; the history itself records
+/// the faults.
 pub(crate) const PLAN: &str = "plan";
 
-/// What the format of a plan is called there: a file that says `squall_plan` is taken for a plan.
+/// Name of the format field in the header. It is renamed because a file that contains `squall_plan`
+/// is detected as a plan.
 const FORMAT_THERE: &str = "format";
 const FORMAT_OF_PLANS: &str = "squall_plan";
 
 impl Plan {
-    /// What the header of a history holds of this plan, so that the history alone is enough to make
-    /// its run again. The faults stand there as they came to be. `None` if operations are repeated
-    /// one by one: they stand there, too.
+    /// Returns this plan without its schedule, for the history header, so that the history alone
+    /// suffices to repeat the run. Returns `None` for a scripted plan, whose operations are in the
+    /// history.
     pub(crate) fn settings(&self) -> Option<Value> {
         if !self.script.is_empty() {
             return None;
@@ -31,10 +32,10 @@ impl Plan {
         Some(settings)
     }
 
-    /// The plan that [`Plan::settings`] gave.
+    /// Parses the plan that [`Plan::header_settings`] stored in a history header.
     ///
     /// # Errors
-    /// A usage error that says what is wrong in it.
+    /// A usage error if the stored plan is invalid.
     pub(crate) fn of_settings(mut settings: Value) -> Result<Plan> {
         if let Some(fields) = settings.as_object_mut()
             && let Some(format) = fields.remove(FORMAT_THERE)

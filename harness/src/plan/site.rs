@@ -1,5 +1,5 @@
-//! What the nodes are in and behind: failure domains, a balancer, an overlay; and which network can
-//! have them.
+//! Validates the surroundings of the nodes (failure domains, load balancer, overlay and spares)
+//! against the network back end.
 
 use std::collections::BTreeSet;
 
@@ -9,8 +9,8 @@ use squall_nemeses::{Capability, Mechanism, NetworkKind, Site};
 use super::{Plan, SPARES_MAX, node_names};
 use crate::sandbox::overlay::{OVERLAY, Overlay};
 
-/// Why links can only be cut, whatever the machine: the network wanted, and what is above or in it;
-/// `None` if that is the machine's matter.
+/// Returns why links can only be cut, not degraded, with this network setup on any host. Returns
+/// `None` if that depends on the host.
 pub fn only_cuts(
     network: Option<NetworkKind>,
     site: Site<'_>,
@@ -31,22 +31,22 @@ pub fn only_cuts(
 }
 
 impl Plan {
-    /// What the nodes are in and behind.
+    /// Returns the nodes' surroundings: topology, load balancer and whether there are spares.
     pub fn site(&self) -> Site<'_> {
         Site { topology: self.topology.as_ref(), balancer: self.balancer, spares: self.spares > 0 }
     }
 
-    /// The names of all nodes: the members, and behind them the spare nodes.
+    /// Returns the names of all nodes: first the members, then the spares.
     pub fn node_names(&self) -> Vec<String> {
         node_names(self.system.nodes() + self.spares)
     }
 
-    /// The names of the spare nodes.
+    /// Returns the names of the spare nodes, which are numbered after the members.
     pub fn spare_names(&self) -> Vec<String> {
         self.node_names().split_off(self.system.nodes() as usize)
     }
 
-    /// Checks that the system can have spare nodes, if it is to have any.
+    /// Checks that the number of spares is in range, and that the system can add nodes.
     pub(super) fn validate_spares(&self) -> Result<(), String> {
         if self.spares > SPARES_MAX {
             return Err(format!(
@@ -61,12 +61,12 @@ impl Plan {
         Ok(())
     }
 
-    /// Whether domains are apart, which only the network `switch` can do.
+    /// Returns true if there is latency between failure domains, which needs the `switch` network.
     pub fn has_latency(&self) -> bool {
         self.topology.as_ref().is_some_and(|topology| !topology.latency.is_none())
     }
 
-    /// Checks what the nodes are in and behind, and whether the network can have it.
+    /// Checks that topology, load balancer, overlay and network back end are compatible.
     pub(super) fn validate_site(&self, nodes: &[String]) -> Result<(), String> {
         if let Some(topology) = &self.topology {
             topology.check()?;
@@ -129,7 +129,7 @@ impl Plan {
         Ok(())
     }
 
-    /// The scheduled kinds that make links bad in other ways than by a cut between nodes.
+    /// Returns the sorted names of the scheduled link faults other than partitions.
     fn kinds_of_bad_links(&self) -> Vec<&'static str> {
         let bad = self.schedule.iter().map(|injection| injection.fault.info());
         let kinds: BTreeSet<&str> = sorting::set(
@@ -138,8 +138,8 @@ impl Plan {
         kinds.into_iter().collect()
     }
 
-    /// What takes the network `switch`, beside faults of links; `None` if the plan is on the
-    /// kernel's.
+    /// Returns the setting to blame for using the `switch` network, or `None` for the `kernel`
+    /// network.
     fn why_switch(&self) -> Option<&'static str> {
         match self.network {
             Some(NetworkKind::Switch) => Some("`network`"),

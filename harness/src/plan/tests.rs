@@ -1,4 +1,5 @@
-//! Plans as data: the same twice, read as written, and refused with the place of what is wrong.
+//! Tests of plan files: round trips through JSON and TOML, defaults, the schema, and error
+//! locations.
 
 use super::*;
 use crate::systems::quorum::{Settings, Versions};
@@ -7,7 +8,7 @@ fn plan() -> Plan {
     plan_of(&["partition", "kill", "pause"])
 }
 
-/// A plan with faults of these kinds.
+/// Generates a plan for a five-node quorum store with faults of the given kinds.
 pub(crate) fn plan_of(kinds: &[&str]) -> Plan {
     let system = SystemPlan::Quorum(Settings {
         nodes: 5,

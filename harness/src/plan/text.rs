@@ -1,4 +1,4 @@
-//! A plan as text: JSON, TOML, and its schema.
+//! Converts a plan to and from JSON and TOML, and generates its JSON schema.
 
 use serde_json::{Value, json};
 
@@ -6,28 +6,28 @@ use super::Plan;
 use crate::codec::{self, SCHEMA, Written};
 
 impl Plan {
-    /// The plan as it is stored and printed: the same bytes for the same plan.
+    /// Serialises the plan as pretty JSON. Equal plans give identical bytes.
     pub fn to_json(&self) -> String {
         codec::pretty(self) + "\n"
     }
 
-    /// The plan as a person edits it.
+    /// Serialises the plan as TOML, for editing by hand.
     pub fn to_toml(&self) -> String {
         codec::toml(self)
     }
 
-    /// Reads a plan in TOML.
+    /// Parses and validates a plan in TOML.
     ///
     /// # Errors
-    /// As [`Plan::from_json`].
+    /// Those of [`Plan::from_json`].
     pub fn from_toml(text: &str) -> Result<Plan, String> {
         Plan::read(Written::toml(text)?)
     }
 
-    /// The JSON schema of a plan, draft 2020-12.
+    /// Returns the JSON schema of plans (draft 2020-12).
     pub fn schema() -> String {
         let mut schema = schemars::schema_for!(Plan);
-        // What is usual there depends on the system, as their descriptions say.
+        // The defaults of these fields depend on the system, as their descriptions explain.
         for name in ["bind", "disk_rules"] {
             let property =
                 schema.pointer_mut(&format!("/properties/{name}")).and_then(Value::as_object_mut);
@@ -41,10 +41,10 @@ impl Plan {
         codec::pretty(&schema) + "\n"
     }
 
-    /// Reads a plan in JSON.
+    /// Parses and validates a plan in JSON.
     ///
     /// # Errors
-    /// Names line, column and the offending word; or the rule that the values break.
+    /// A message with the line and column of the syntax error or invalid value.
     pub fn from_json(text: &str) -> Result<Plan, String> {
         Plan::read(Written::json(text)?)
     }

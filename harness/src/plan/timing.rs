@@ -1,9 +1,9 @@
-//! How long everything in a run takes.
+//! Defines the durations and time limits of a run's phases.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The last phase: everything is read once more.
+/// Name of the last phase, which performs the final reads.
 pub(crate) const FINAL: &str = "final";
 
 /// Durations in milliseconds. The defaults correspond to `--time 15s`.
@@ -25,7 +25,7 @@ pub struct Timing {
     pub recovery_bound_ms: u64,
 }
 
-/// What `--operation-timeout` is unless it is given.
+/// Returns the default of `--operation-timeout`.
 pub(super) fn operation_timeout_ms() -> u64 {
     1_000
 }
@@ -34,14 +34,15 @@ fn start_bound_ms() -> u64 {
     15_000
 }
 
-/// TCP's retransmission timer has doubled all through an outage, and a loaded machine adds its own.
+/// Returns the default recovery limit, which allows for TCP's retransmission backoff and a busy
+/// host.
 fn recovery_bound_ms() -> u64 {
     20_000
 }
 
 impl Timing {
-    /// Divides `total_ms`: a seventh to warm up and a sixth to recover, within bounds, the rest to
-    /// the storm; without faults the storm is plain load.
+    /// Divides `total_ms` into a warm-up (a seventh), a recovery phase (a sixth), both within
+    /// bounds, and the fault phase (the rest).
     pub fn of(total_ms: u64, operation_timeout_ms: u64) -> Timing {
         let warm_up_ms = (total_ms / 7).clamp(500, 5_000);
         let recovery_ms = (total_ms / 6).clamp(700, 6_000);
@@ -55,7 +56,7 @@ impl Timing {
         }
     }
 
-    /// The phase planned for a moment, in milliseconds since the load began.
+    /// Returns the name of the phase planned for `elapsed_ms` after the start of the load.
     pub fn phase_at(&self, elapsed_ms: u64) -> &'static str {
         match elapsed_ms {
             ms if ms < self.warm_up_ms => "warm-up",
@@ -65,13 +66,13 @@ impl Timing {
         }
     }
 
-    /// By how much the warm-up may grow while a slow store has done too few operations.
+    /// Returns the maximum extension of the warm-up for a store that completes too few operations.
     pub(crate) fn warm_up_bound_ms(&self) -> u64 {
         self.recovery_bound_ms / 2
     }
 
-    /// The longest that a run can take if it uses every bound: start and `setup`, a longer warm-up,
-    /// the recovery, and the final reads.
+    /// Returns the run's duration if it reaches every time limit: start-up, `setup`, extended
+    /// warm-up, recovery and final reads.
     pub(crate) fn longest_ms(&self) -> u64 {
         let bounds = [
             self.start_bound_ms.saturating_mul(2),
@@ -82,7 +83,7 @@ impl Timing {
         bounds.into_iter().fold(self.total_ms(), u64::saturating_add)
     }
 
-    /// The whole planned length.
+    /// Returns the planned duration of the warm-up, fault and recovery phases together.
     pub fn total_ms(&self) -> u64 {
         self.warm_up_ms.saturating_add(self.storm_ms).saturating_add(self.recovery_ms)
     }

@@ -1,9 +1,9 @@
-//! A rolling upgrade and its way back: nodes begin with an older program, and restart one by one with
-//! the program under test, each with its data.
+//! Implements rolling upgrades and downgrades. Nodes start with an older program and restart one at
+//! a time with the program under test, keeping their data.
 //!
-//! Each `kill` of a named node in the plan starts that node again from the other program. So a plan
-//! says when which node changes, and every other fault goes on meanwhile. The two programs stand
-//! beside the plan, like any program under test.
+//! Each `kill` of a named node restarts that node with the other program, so the plan determines
+//! when each node switches, and all other faults continue meanwhile. The two programs are stored
+//! next to the plan, like any program under test.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -19,48 +19,48 @@ use crate::results::{RunFolder, stored};
 use crate::systems::program::Program;
 use crate::systems::{System, SystemPlan};
 
-/// Field of a history's header that holds the [`Upgrade`] of the run.
+/// History header field that holds the run's [`RollingUpgrade`].
 pub(crate) const UPGRADE: &str = "upgrade";
 
-/// The field with the format of `upgrade.json`.
+/// Name of the format version field in `upgrade.json`.
 pub(crate) const UPGRADE_FORMAT: &str = "squall_upgrade";
 
-/// Least time between two restarts: a node is away for a third of it, and then must serve.
+/// Minimum time between two restarts. A node is down for a third of it, and must then serve.
 const TURN_MS_MIN: u64 = 600;
 
-/// Most that a node is away.
+/// Maximum time for which a node is down during its restart.
 const AWAY_MS_MAX: u64 = 500;
 
-/// Tells nodes of a build with planted bugs to write as a later version might
+/// Environment variable that makes a node with planted bugs write a newer data format
 /// (node/src/driver/schema.rs).
 const NEXT_SCHEMA: &str = "SQUALL_NEXT_SCHEMA";
 
-/// What the nodes of a run begin with.
+/// Settings of a rolling upgrade, including the old program that the nodes start with.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Upgrade {
     pub(crate) from: Program,
-    /// Whether the new version writes values into a field that the old one drops.
+    /// True if the new version writes values to a field that the old version drops.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) schema_bug: bool,
 }
 
 impl Upgrade {
-    /// That of a run, if it has one.
+    /// Reads the upgrade settings of a run, or returns `None` if it has none.
     ///
     /// # Errors
-    /// If its file cannot be read.
+    /// If `upgrade.json` cannot be read.
     pub(crate) fn in_folder(folder: &RunFolder) -> Result<Option<Upgrade>> {
         stored::read(&folder.upgrade(), UPGRADE_FORMAT)
             .context("cannot read the run's upgrade settings")
     }
 
-    /// The nodes' old program and how they change it.
+    /// Instantiates the old version of the system, with all nodes initially running it.
     ///
     /// # Errors
-    /// As [`Plan::open_program`].
+    /// Those of [`Plan::open_system_with_program`].
     pub(crate) fn open(self, plan: &Plan) -> Result<Versions> {
         let mut before = plan.clone();
-        // A planted bug belongs to the version under test.
+        // A planted bug applies only to the version under test.
         match &mut before.system {
             SystemPlan::Quorum(settings) => settings.bug = None,
             SystemPlan::Raft(settings) => settings.bug = None,
@@ -72,17 +72,17 @@ impl Upgrade {
     }
 }
 
-/// Which program each node runs.
+/// Tracks whether each node runs the old or the new program.
 pub(crate) struct Versions {
     pub(crate) old: Arc<dyn System>,
-    /// The nodes that run the new one from their next start on.
+    /// Nodes that run the new program from their next start.
     changed: Mutex<BTreeSet<String>>,
-    /// Held by the node that restarts.
+    /// Held during a restart, so that nodes switch programs one at a time.
     turns: tokio::sync::Mutex<()>,
     schema_bug: bool,
 }
 
-/// The time in which one node changes its program, and no other does.
+/// Guard that gives one node the exclusive right to switch its program.
 pub(crate) struct Turn<'a> {
     versions: &'a Versions,
     node: &'a str,
@@ -90,7 +90,7 @@ pub(crate) struct Turn<'a> {
 }
 
 impl Versions {
-    /// Whether a node that starts now runs the old program.
+    /// Returns true if `node` would run the old program if it started now.
     pub(crate) fn is_old(&self, node: &str) -> bool {
         !self.changed().contains(node)
     }
@@ -99,20 +99,21 @@ impl Versions {
         self.changed.lock().expect("no holder of this lock panics")
     }
 
-    /// Waits until the node before it serves again, if this fault changes a node's program.
+    /// If `fault` switches a node's program, waits for the previous switch to finish and returns a
+    /// guard.
     pub(crate) async fn turn<'a>(&'a self, fault: &'a Fault) -> Option<Turn<'a>> {
         let Fault::Kill(Kill { target: TargetChoice::Node(node) }) = fault else { return None };
         Some(Turn { versions: self, node, _alone: self.turns.lock().await })
     }
 
-    /// What a node with the new program has in its environment.
+    /// Returns the extra environment variable for nodes that run the new program, if any.
     pub(crate) fn environment(&self) -> Option<(String, String)> {
         self.schema_bug.then(|| (NEXT_SCHEMA.to_owned(), "1".to_owned()))
     }
 }
 
 impl Turn<'_> {
-    /// The node is down, and comes back with the other program.
+    /// Makes the node, which is down, restart with the other program.
     pub(crate) fn change_program(&self) {
         let mut changed = self.versions.changed();
         if !changed.remove(self.node) {
@@ -121,11 +122,11 @@ impl Turn<'_> {
     }
 }
 
-/// Adds a restart of each member to a plan, one after another over the storm; with `and_back` a
-/// second one.
+/// Adds a restart of each member to the plan, spread over the fault phase. If `and_back` is set,
+/// adds a second round for the downgrade.
 ///
 /// # Errors
-/// If the storm is too short.
+/// If the fault phase is too short.
 pub(crate) fn add_restarts(plan: &mut Plan, and_back: bool) -> Result<(), String> {
     let nodes = node_names(plan.system.nodes());
     let turns: Vec<&String> =
@@ -133,7 +134,7 @@ pub(crate) fn add_restarts(plan: &mut Plan, and_back: bool) -> Result<(), String
     let count = turns.len() as u64;
     let turn_ms = plan.timing.storm_ms / count;
     if turn_ms < TURN_MS_MIN {
-        // The storm is two thirds of a run, or more.
+        // The fault phase is at least two thirds of a run.
         let least_s = (count * TURN_MS_MIN * 3 / 2).div_ceil(1_000) + 1;
         return Err(format!(
             "the run is too short for the {count} consecutive node restarts of the rolling \

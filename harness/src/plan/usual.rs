@@ -1,13 +1,12 @@
-//! What a plan that a person wrote leaves out: the same as where nothing is said on the command
-//! line. What is usual depends on what else the plan says, so it is filled in when the plan was
-//! read, and stands in what is stored of a run.
+//! Fills in the fields that a hand-written plan omits, with the same defaults as the command line.
+//! Some defaults depend on other fields, so they are applied after parsing and stored with the run.
 
 use serde_json::Value;
 
 use super::{Bind, LASTING_KEYS_USUAL, Plan, Timing, WorkloadPlan};
 use crate::systems::{SystemPlan, quorum};
 
-/// What `--time` is unless it is given, in milliseconds.
+/// Default of `--time`.
 const TOTAL_MS: u64 = 15_000;
 
 impl Default for Timing {
@@ -23,15 +22,15 @@ impl Default for WorkloadPlan {
 }
 
 impl Bind {
-    /// Whom clients of a system talk to. In a store with a leader one that stayed with its node
-    /// would mostly be refused.
+    /// Returns the default node selection policy for `system`. If it has a leader, a client that
+    /// stayed with one node would mostly be rejected.
     pub(crate) fn usual(system: &SystemPlan) -> Bind {
         system.settings().usual_bind()
     }
 }
 
 impl Plan {
-    /// Fills in what the text of this plan does not say.
+    /// Applies the defaults for the fields that are absent from `document`, the plan's parsed text.
     pub(super) fn fill(&mut self, written: &Value) {
         let is_left_out = |field: &str| written.get(field).is_none_or(Value::is_null);
         if is_left_out("bind") {
@@ -47,7 +46,7 @@ impl Plan {
                 }
             }
         }
-        // Every plan that was drawn says its version: one that is older than a field keeps what it did.
+        // Generated plans have a `version`; one from before `lasting_keys` existed must keep 0.
         if is_left_out("lasting_keys") && is_left_out("version") {
             self.lasting_keys = LASTING_KEYS_USUAL;
         }
@@ -78,7 +77,7 @@ mod tests {
 
     use super::*;
 
-    /// What a person would write first.
+    /// A minimal hand-written plan.
     const SHORT: &str = r#"
 squall_plan = 1
 seed = 7

@@ -1,4 +1,4 @@
-//! What clients do, as it stands in a plan.
+//! Defines the workload section of a plan, and instantiates the workload that it describes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -42,31 +42,31 @@ pub enum WorkloadPlan {
     Mixed(Mixed),
 }
 
-/// What clients do, ready to be asked for it.
+/// An instantiated workload, which generates the clients' requests.
 #[derive(Debug, Clone)]
 pub enum OpenWorkload {
-    /// Operations on single objects.
+    /// Operations on individual objects, such as registers.
     Objects(Workload),
-    /// Transactions.
+    /// Transactions, or operations on queues or locks.
     Transactions(Transactions),
-    /// Several workloads side by side.
+    /// Several workloads that run side by side.
     Mixed(Vec<OpenPart>),
 }
 
 impl OpenWorkload {
-    /// What each live node is asked for at the end, given the keys that may have been written.
+    /// Returns the final reads for each live node, given the keys that may have been written.
     pub(crate) fn final_reads(&self, keys: &BTreeSet<Arc<str>>, live: &[String]) -> Vec<Share> {
         match self {
             OpenWorkload::Objects(workload) => shares(workload.kind().read(), keys, live),
             OpenWorkload::Transactions(workload) => {
                 transaction_shares(&workload.final_reads(keys), live)
             }
-            // Each has readers of its own: `last_parts`.
+            // Each part has its own final readers; see `final_read_parts`.
             OpenWorkload::Mixed(_) => Vec::new(),
         }
     }
 
-    /// What nodes are asked for to see whether they refuse.
+    /// Returns the requests that test whether a node rejects operations.
     pub(crate) fn probes(&self, keys: &BTreeSet<Arc<str>>) -> Vec<Request> {
         match self {
             OpenWorkload::Objects(workload) => {
@@ -80,7 +80,7 @@ impl OpenWorkload {
 }
 
 impl WorkloadPlan {
-    /// The plan of a kind of objects.
+    /// Creates the workload for objects of the given kind.
     pub fn of(kind: Kind, options: Options) -> WorkloadPlan {
         match kind {
             Kind::Register => WorkloadPlan::Register(options),
@@ -89,7 +89,7 @@ impl WorkloadPlan {
         }
     }
 
-    /// The workload with this name.
+    /// Returns the workload called `name`, or `None` if the name is unknown or `mixed`.
     pub fn named(name: &str, options: Options) -> Option<WorkloadPlan> {
         if let Some(kind) = Kind::named(name) {
             return Some(WorkloadPlan::of(kind, options));
@@ -106,7 +106,7 @@ impl WorkloadPlan {
         })
     }
 
-    /// Which objects clients work on, one at a time; `None` if they do transactions.
+    /// Returns the kind of object for a single-object workload, or `None` for any other.
     pub fn objects(&self) -> Option<Kind> {
         match self {
             WorkloadPlan::Register(_) => Some(Kind::Register),
@@ -116,7 +116,7 @@ impl WorkloadPlan {
         }
     }
 
-    /// Which transactions clients do, if they do any.
+    /// Returns the kind of transactions for a transactional workload, or `None` for any other.
     pub fn transactions(&self) -> Option<TransactionKind> {
         match self {
             WorkloadPlan::ListAppend(_) => Some(TransactionKind::ListAppend),
@@ -133,10 +133,10 @@ impl WorkloadPlan {
         }
     }
 
-    /// How its operations act on its objects, which decides the final reads that a valid run needs.
-    /// `None` for several workloads, of which each has its own.
+    /// Returns the kind of objects, which determines the final reads that a valid run needs. `None`
+    /// for a mixed workload, whose parts each have their own.
     pub(crate) fn object_kind(&self) -> Option<ObjectKind> {
-        // No catch-all arm: a new workload must say how its writes are confirmed.
+        // No catch-all arm, so that each new workload must declare how its writes are confirmed.
         match self {
             WorkloadPlan::Register(_)
             | WorkloadPlan::Counter(_)
@@ -152,7 +152,7 @@ impl WorkloadPlan {
         }
     }
 
-    /// The workloads that run side by side: itself, if it is none of several.
+    /// Returns the parts of a mixed workload, or else just this workload.
     pub(crate) fn parts(&self) -> Vec<&WorkloadPlan> {
         match self {
             WorkloadPlan::Mixed(mixed) => mixed.parts().collect(),
@@ -160,12 +160,12 @@ impl WorkloadPlan {
         }
     }
 
-    /// Whether clients do more than operations on objects of one kind.
+    /// Returns true for transactional and mixed workloads.
     pub(crate) fn has_more_than_objects(&self) -> bool {
         self.objects().is_none()
     }
 
-    /// Lets another seed decide what clients do.
+    /// Sets the seed from which the clients' operations are generated.
     pub(crate) fn set_seed(&mut self, seed: u64) {
         match self {
             WorkloadPlan::Mixed(mixed) => mixed.set_seed(seed),
@@ -181,7 +181,7 @@ impl WorkloadPlan {
         }
     }
 
-    /// How.
+    /// Returns the workload's options; for a mixed workload, those of its first part.
     pub fn options(&self) -> &Options {
         match self {
             WorkloadPlan::Register(options)
@@ -214,22 +214,22 @@ impl WorkloadPlan {
         }
     }
 
-    /// The name under which it is run.
+    /// Returns the workload's name, as used in `--workload`.
     pub fn name(&self) -> &'static str {
         let of_transactions = || self.transactions().map(TransactionKind::name);
         let name = self.objects().map(Kind::name).or_else(of_transactions);
         name.unwrap_or(MIXED)
     }
 
-    /// Number of clients.
+    /// Returns the total number of clients in all parts.
     pub fn clients(&self) -> u32 {
         self.parts().into_iter().map(|part| part.options().clients).sum()
     }
 
-    /// The workload, with this many keys of each group that stay for a whole storm.
+    /// Instantiates the workload, with `lasting_keys` long-lived keys per client group.
     ///
     /// # Errors
-    /// One sentence with the option at fault.
+    /// A message that names the invalid option.
     pub fn open(&self, lasting_keys: u32) -> Result<OpenWorkload, String> {
         if let WorkloadPlan::Mixed(mixed) = self {
             return mixed.open(lasting_keys);
@@ -246,15 +246,16 @@ impl WorkloadPlan {
         })
     }
 
-    /// What clients are going to ask of single objects.
+    /// Returns the functions that clients will invoke; empty unless this is a single-object
+    /// workload.
     pub(crate) fn functions(&self) -> Vec<Function> {
         self.objects().map(|kind| kind.functions(self.options())).unwrap_or_default()
     }
 
-    /// Checks that `system` can do what clients are going to ask.
+    /// Checks that `system` supports all operations of this workload.
     ///
     /// # Errors
-    /// One sentence that says what it cannot do.
+    /// A message that names the unsupported operation.
     pub(super) fn fits(&self, system: &SystemPlan) -> Result<(), String> {
         if let WorkloadPlan::Mixed(mixed) = self {
             return mixed.parts().try_for_each(|part| part.fits(system));

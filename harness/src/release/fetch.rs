@@ -1,4 +1,4 @@
-//! Fetches a release by the package manager of its source, into one folder.
+//! Downloads a release into a cache directory, using the package manager of its source.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -10,16 +10,17 @@ use super::watch::{Said, run};
 use crate::exit::usage;
 use crate::image::{announce, cache};
 
-/// The programs that install from conda-forge, the smallest one first.
+/// Programs that can install from conda-forge, the most lightweight first.
 const CONDAS: [&str; 3] = ["micromamba", "mamba", "conda"];
 
-/// What a package manager keeps for itself, in the folder of the release. It is removed in the end.
+/// Subdirectory for the package manager's own files, which is removed afterwards.
 const TOOLS: &str = "tools";
 
-/// Fetches it into the folder of a cache entry, which may take so many bytes. Returns how many it took.
+/// Downloads a release into the cache entry `dir`, within `bytes_max`, and returns its size on
+/// disk.
 ///
 /// # Errors
-/// A usage error with the cause, and what to type.
+/// A usage error with the cause and a suggested command.
 pub(super) fn fetch(spec: &Spec, folder: &Path, bytes_max: u64) -> Result<u64> {
     let root = folder.join(cache::ROOT);
     let tools = folder.join(TOOLS);
@@ -35,7 +36,7 @@ pub(super) fn fetch(spec: &Spec, folder: &Path, bytes_max: u64) -> Result<u64> {
     Ok(super::watch::size_of(folder))
 }
 
-/// Where one release goes.
+/// The download of one release: its directories and size limit.
 struct Place<'a> {
     spec: &'a Spec,
     folder: &'a Path,
@@ -45,7 +46,7 @@ struct Place<'a> {
 }
 
 impl Place<'_> {
-    /// The name and the version, joined as the package manager wants it.
+    /// Returns the package name and version, joined by the package manager's `separator`.
     fn wanted(&self, equals: &str) -> String {
         let Spec { name, version, .. } = self.spec;
         version.as_ref().map_or_else(|| name.clone(), |version| format!("{name}{equals}{version}"))
@@ -64,7 +65,7 @@ impl Place<'_> {
             ["create", "--yes", "--override-channels", "--channel", "conda-forge", "--prefix"];
         let mut words: Vec<OsString> = words.map(OsString::from).to_vec();
         words.extend([self.root.into(), wanted.into()]);
-        // It writes to the home folder, too. The mirrors that the user has set there still count.
+        // Redirect HOME, to which conda writes, but keep the user's mirror settings.
         let mut environment = vec![
             ("HOME", self.tools.to_owned()),
             ("MAMBA_ROOT_PREFIX", self.tools.to_owned()),
@@ -89,7 +90,7 @@ impl Place<'_> {
             "--no-cache-dir",
             "--no-warn-script-location",
             "--disable-pip-version-check",
-            // A source package would run its own code here.
+            // Installing a source package would run its build code on this host.
             "--only-binary=:all:",
             "--target",
         ];
@@ -112,7 +113,7 @@ impl Place<'_> {
             ));
         }
         let wanted = self.wanted("=");
-        // People know the version of the program, and not that of its package.
+        // Users know the upstream version, not the Debian revision, so match any revision.
         let has_revision = self.spec.version.as_ref().is_none_or(|version| version.contains('-'));
         let wanted = if has_revision { wanted } else { format!("{wanted}-*") };
         self.run("apt-get", &["download".into(), wanted.into()], &[])?;
@@ -138,7 +139,7 @@ impl Place<'_> {
         }
     }
 
-    /// Why a package manager fails, in one sentence.
+    /// Turns a failed package manager's output into a concise error with a hint.
     fn explain(&self, program: &str, complaint: &str) -> anyhow::Error {
         let has = |words: &[&str]| words.iter().any(|word| complaint.contains(word));
         if has(&["No space left on device", "Disk quota exceeded"]) {

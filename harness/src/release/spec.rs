@@ -1,4 +1,4 @@
-//! What a user types for a release: where it is published, its name, and its version.
+//! Parses a release specification, which consists of a source, a package name and a version.
 
 use std::fmt;
 
@@ -8,21 +8,21 @@ use sha2::{Digest, Sha256};
 use crate::exit::usage;
 use crate::image::cache::hex;
 
-/// Where releases are published.
+/// A registry from which releases are downloaded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Source {
-    /// conda-forge.
+    /// The conda-forge channel.
     Conda,
-    /// The Python package index.
+    /// The Python Package Index.
     Pypi,
-    /// The distribution of this machine.
+    /// The host's APT repositories.
     Debian,
 }
 
 impl Source {
     const ALL: [Source; 3] = [Source::Conda, Source::Pypi, Source::Debian];
 
-    /// The word before the colon.
+    /// Returns the prefix that selects this source, without the colon.
     fn word(self) -> &'static str {
         match self {
             Source::Conda => "conda",
@@ -32,26 +32,26 @@ impl Source {
     }
 }
 
-/// A release as it is typed: `conda:postgresql=12.3`.
+/// A release as the user specifies it, such as `conda:postgresql=12.3`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Spec {
     pub(super) source: Source,
     pub(super) name: String,
-    /// `None`: the newest.
+    /// Requested version; `None` means the newest.
     pub(super) version: Option<String>,
 }
 
 impl Spec {
-    /// Whether a word begins as one.
+    /// Returns true if `text` starts with a known source and a colon.
     pub(super) fn is_one(word: &str) -> bool {
         let source = word.split_once(':').map(|(source, _)| source);
         Source::ALL.iter().any(|known| source == Some(known.word()))
     }
 
-    /// Reads a word. `=` and `==` mean the same, as the package managers differ there.
+    /// Parses `SOURCE:NAME[=VERSION]`. `==` is accepted for `=`, since package managers differ.
     ///
     /// # Errors
-    /// A usage error that shows how it is written.
+    /// A usage error that shows the expected syntax.
     pub(super) fn read(word: &str) -> Result<Spec> {
         let wrong = |what: &str| {
             usage(
@@ -80,8 +80,8 @@ impl Spec {
         Ok(Spec { source, name: name.to_owned(), version: version.map(str::to_owned) })
     }
 
-    /// Its name in the cache, which people can read, and which differs from that of any other. It is a
-    /// part of paths, in which a colon ends one, and a dot begins an ending.
+    /// Returns a readable, unique directory name for the cache. It avoids colons, which separate
+    /// PATH entries, and dots, which start a file extension.
     pub(super) fn key(&self) -> String {
         let plain = |letter: char| if letter.is_ascii_alphanumeric() { letter } else { '-' };
         let name: String = self.to_string().chars().map(plain).collect();

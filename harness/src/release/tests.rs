@@ -1,4 +1,4 @@
-//! Tests of words that name releases, and of the programs in them.
+//! Tests of parsing release specifications and of finding programs in downloaded packages.
 
 use std::os::unix::fs::PermissionsExt;
 

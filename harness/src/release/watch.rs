@@ -1,4 +1,4 @@
-//! Runs a package manager: bounded in time and size, and gone when Squall is.
+//! Runs a package manager with limits on time and disk usage, and kills it if Squall exits.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -13,29 +13,29 @@ use anyhow::{Context, Result};
 use crate::exit::usage;
 use crate::image::cache::TooLarge;
 
-/// How long a package manager may take: a database of 500 MB takes a minute.
+/// Time limit for a package manager; a 500 MB database takes about a minute.
 const BOUND: Duration = Duration::from_secs(900);
 
-/// How often the size is looked at, as that reads the whole folder.
+/// Interval between size checks, each of which walks the whole directory.
 const LOOKS_EACH: Duration = Duration::from_secs(2);
 
-/// Most that is read of what it says.
+/// Maximum length of the output tail that is kept from a failed package manager.
 const SAID_BYTES_MAX: usize = 64 << 10;
 
-/// The command of `squall` that starts another one and lets it die with its parent.
+/// Hidden subcommand that executes a program so that it dies with its parent.
 const VERB: &str = "__leashed";
 
-/// How a package manager ended.
+/// Result of running a package manager.
 pub(super) enum Said {
     Done,
-    /// What it said.
+    /// The program failed; holds the tail of its output.
     Failed(String),
 }
 
-/// Runs a program in the first folder. The second one may hold so many bytes.
+/// Runs `program` in `work_dir`, and kills it if `watched_dir` grows beyond `bytes_max`.
 ///
 /// # Errors
-/// If it cannot be started, takes too long, or fetches too much.
+/// If the program cannot be started, or exceeds the time or size limit.
 pub(super) fn run(
     program: &str,
     words: &[OsString],
@@ -81,13 +81,14 @@ pub(super) fn run(
         }
         std::thread::sleep(Duration::from_millis(50));
     };
-    // It may have ended this moment.
+    // The child may have just exited.
     let _ = child.kill();
     child.wait().context("cannot wait for the package manager")?;
     Err(stop)
 }
 
-/// Turns into another program, which dies with whoever started this one. Returns why it cannot.
+/// Executes `args` in place of this process, to be killed when the parent dies. Returns only on
+/// error.
 pub(crate) fn leashed(words: &[OsString]) -> anyhow::Error {
     let tied =
         rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL));
@@ -98,7 +99,7 @@ pub(crate) fn leashed(words: &[OsString]) -> anyhow::Error {
     anyhow::anyhow!("cannot start `{}`: {error}", program.display())
 }
 
-/// What a folder takes on its disk. A file with several names counts once.
+/// Returns the disk usage of a directory tree in bytes, counting hard-linked files once.
 pub(super) fn size_of(folder: &Path) -> u64 {
     let Ok(entries) = fs::read_dir(folder) else { return 0 };
     let sizes = entries.flatten().map(|entry| match entry.metadata() {

@@ -1,11 +1,11 @@
-//! The account of a run in words: what its verdict rests on.
+//! Summarises in one sentence the evidence that a run's verdict rests on.
 
 use squall_checker::judge::account::{Account, ObjectKind, WorkloadAccount};
 
 use super::words::{count, percent, plural};
 
-/// `4 812 acknowledged writes on 126 keys, all keys read at the end; 3 leader changes; 61 % of
-/// operations overlapped another`.
+/// Returns a summary such as `4 812 acknowledged writes on 126 keys, all keys covered by the final
+/// reads; 3 leader changes; 61 % of operations were concurrent`.
 pub(super) fn sentence(account: &Account) -> String {
     let mut facts = vec![writes(&account.workloads)];
     facts.extend(

@@ -1,4 +1,4 @@
-//! The default output of `squall run`: the most important lines that fit on one screen.
+//! Selects the default output of `squall run`: the most important lines that fit on one screen.
 
 /// The most lines that `squall run` prints to stdout without `--verbose`. The seed, the expected
 /// duration and the progress go to stderr, and take up to five more.
@@ -38,7 +38,7 @@ pub(super) fn fit(mut paragraphs: Vec<Paragraph>, lines_max: usize) -> String {
     loop {
         let texts = paragraphs.iter().map(|paragraph| paragraph.text.as_str());
         let text: String = texts.chain([footer]).collect();
-        // Of equally important paragraphs, the last goes first.
+        // Among equally important paragraphs, remove the last one first.
         let least = (0..paragraphs.len()).rev().min_by_key(|&index| paragraphs[index].importance);
         match least.filter(|&index| paragraphs[index].importance != Importance::Verdict) {
             Some(index) if text.lines().count() > lines_max => paragraphs.remove(index),

@@ -1,4 +1,6 @@
-//! The points at which nodes were crashed right before they wrote, synced, renamed or removed a file: how often, and what was lost.
+//! Builds the table of crash points. A crash point is a file write, sync, rename or removal just
+//! before which a node was crashed. The table shows how often each was tried and how much data was
+//! lost.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -11,17 +13,16 @@ use super::numbers::FaultRow;
 use super::table::Table;
 use super::words::{count, shortened, shown};
 
-/// With what the event of such a fault begins.
+/// Prefixes of the trigger events that identify a crash point.
 const BEGINS: [&str; 4] = ["sync of ", "write of ", "rename to ", "removal of "];
 
-/// Longest name of a point, in characters.
+/// Maximum length of a crash point's name, in characters.
 const POINT_CHARS_MAX: usize = 90;
 
-/// The columns of the table.
 pub(super) const TITLES: [&str; 4] =
     ["crashed before", "tries", "sectors lost", "directory entries lost"];
 
-/// One line of the table; the points that lost most come first.
+/// Returns one table row per crash point, largest loss first.
 pub(super) fn rows(faults: &[FaultRow]) -> Vec<[String; 4]> {
     let mut points: BTreeMap<&str, (u64, u64, u64)> = BTreeMap::new();
     for fault in faults.iter().filter(|fault| fault.skipped.is_none()) {
@@ -43,7 +44,7 @@ pub(super) fn rows(faults: &[FaultRow]) -> Vec<[String; 4]> {
     points.into_iter().map(row).collect()
 }
 
-/// The table as text; nothing for a run without such faults.
+/// Returns the table as lines of text, or no lines if the run had no crash points.
 pub(super) fn lines(faults: &[FaultRow]) -> Vec<String> {
     let rows = rows(faults);
     if rows.is_empty() {
@@ -54,22 +55,21 @@ pub(super) fn lines(faults: &[FaultRow]) -> Vec<String> {
     table.lines()
 }
 
-/// What power failures took from the disks of their nodes.
+/// Counts of the unsynced data that power failures removed from the nodes' disks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct Lost {
-    /// Sectors that were written and not durable.
+    /// Number of sectors that were written but not durable.
     pub sectors: u64,
-    /// Names that were made, changed or taken away and not durable.
+    /// Number of directory entries whose creation, change or removal was not durable.
     pub names: u64,
 }
 
 impl Lost {
-    /// Whether it is nothing.
     pub(super) fn is_nothing(&self) -> bool {
         *self == Lost::default()
     }
 
-    /// What a probe says, wherever it says so: one fault may hit several nodes.
+    /// Sums all `lost` objects in a probe result, at any depth: a fault can target several nodes.
     pub(super) fn of(probe: &Value) -> Lost {
         let number = |lost: &Value, name: &str| lost[name].as_u64().unwrap_or(0);
         let mut all = match probe.get("lost") {

@@ -1,4 +1,4 @@
-//! The warning for timings that an unoptimised build of Squall has measured.
+//! Warns when timings were measured by an unoptimised (debug) build of Squall.
 
 use squall_checker::history::mark::Header;
 
@@ -6,11 +6,10 @@ use squall_checker::history::mark::Header;
 /// so the warning does not depend on the program that checks the run later.
 pub(crate) const FIELD: &str = "debug_build";
 
-/// Shown next to latencies and throughput.
+/// Warning shown next to latencies and throughput.
 pub(crate) const WARNING: &str =
     "Measured with a debug build: latency and throughput are worse than with `--release`.";
 
-/// Whether a debug build recorded the history with this header.
 pub(crate) fn recorded(header: Option<&Header>) -> bool {
     header.and_then(|header| header.extra.get(FIELD)).is_some_and(|value| value == true)
 }

@@ -1,5 +1,5 @@
-//! What the reader may want to type next, ready to paste. A hint never names what the reader has
-//! just done.
+//! Builds the hints after a report: commands that the user may want to run next, ready to paste. A
+//! hint never suggests the command that has just run.
 
 use std::path::Path;
 
@@ -16,28 +16,29 @@ use super::words::{shown, wrapped};
 use crate::plan::PLAN;
 use crate::results::{RunFolder, STANDARD_INPUT};
 
-/// What the reader has just done.
+/// The command that produced the report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Done {
     /// `squall run`.
     Run,
     /// `squall check`.
     Check {
-        /// With `--numbers`.
+        /// Whether `--numbers` was given.
         numbers: bool,
     },
 }
 
-/// The hints, one line each, set off by an empty line, styled for [`super::stdout::print`].
+/// Returns the hints, one per line after a blank line, styled for [`super::stdout::print`].
 ///
-/// `typed` is what the reader typed to name the input. A run folder is named by its path instead:
-/// what was typed may be short for one in a results folder that another option named.
+/// `input` is the input path as the user typed it. A run directory is named by its own path
+/// instead, because `input` may be a short name that depends on a results directory given in
+/// another option.
 pub fn text(report: &Report, done: Done, typed: &Path, folder: Option<&RunFolder>) -> String {
     set_off(&list(report, done, typed, folder).iter().map(|hint| styled(hint)).collect::<Vec<_>>())
 }
 
-/// The hints of the brief output: at most two, and the way to the numbers only if there is no
-/// better advice.
+/// Returns at most two hints for the brief output. `--numbers` is suggested only if nothing else
+/// is.
 pub(super) fn brief(report: &Report, folder: &RunFolder) -> String {
     let mut hints = list(report, Done::Run, &folder.typed(), Some(folder));
     hints.pop();
@@ -57,13 +58,13 @@ fn styled(hint: &str) -> String {
     lines.trim_end().replacen("hint:", &format!("{style}hint:{style:#}"), 1)
 }
 
-/// All hints, the most specific first. After a run, the last one says how to check it again.
+/// Returns all hints, most specific first. After a run, the last one says how to check it again.
 fn list(report: &Report, done: Done, typed: &Path, folder: Option<&RunFolder>) -> Vec<String> {
     let mut hints = Vec::new();
     let named = pasted(&folder.map_or_else(|| typed.to_path_buf(), RunFolder::typed));
     let verdict = report.judgement.verdict;
     let check = report.objects.check_command(&named);
-    // A replay is judged by the built-in model.
+    // A replay is checked against the built-in model, not an external one.
     let can_replay = verdict == Verdict::Invalid && report.objects.model_program.is_none();
     if folder.is_some_and(|folder| folder.exact().is_dir()) {
         hints.push(format!(
@@ -89,9 +90,9 @@ fn list(report: &Report, done: Done, typed: &Path, folder: Option<&RunFolder>) -
                 .into(),
         );
     }
-    // A vacuous verdict names its own remedy.
+    // A vacuous verdict already includes its own advice.
     if verdict == Verdict::HarnessError && is_described(report) {
-        // The cluster file is the likelier cause than the machine.
+        // The cluster file is a more likely cause than the machine.
         hints.push(format!("read the node logs: `tail {named}/nodes/*/log.txt`"));
     } else if verdict == Verdict::HarnessError && report.header.is_some() {
         hints.push("check what this machine supports: `squall doctor`".into());
@@ -107,7 +108,7 @@ fn list(report: &Report, done: Done, typed: &Path, folder: Option<&RunFolder>) -
     hints
 }
 
-/// Whether the proof holds a write that certainly did not happen, as its client said.
+/// Returns whether the witness contains a write that its client reported as definitely failed.
 fn has_failed_write(report: &Report) -> bool {
     let lines = report.judgement.witness.as_ref().map(|witness| witness.history_lines());
     let lines = String::from_utf8_lossy(lines.as_deref().unwrap_or_default()).into_owned();
@@ -116,20 +117,20 @@ fn has_failed_write(report: &Report) -> bool {
     })
 }
 
-/// Whether a cluster file described the store, whose clients somebody else has written.
+/// Returns whether the run used a cluster file, and therefore a third-party client.
 pub(super) fn is_described(report: &Report) -> bool {
     has_cluster_file(report.header.as_ref())
 }
 
-/// The same of a header.
+/// Returns whether the plan in `header` includes a cluster file.
 pub(super) fn has_cluster_file(header: Option<&Header>) -> bool {
     let plan = header.and_then(|header| header.extra.get(PLAN));
     plan.is_some_and(|plan| !plan["system"]["cluster-file"].is_null())
 }
 
-/// A path as a shell takes it: quoted only where it must be.
+/// Formats a path as a shell argument, quoting it only if necessary.
 pub(crate) fn pasted(path: &Path) -> String {
-    // `.` without its dot.
+    // An empty path means the current directory.
     let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
     let text = path.to_string_lossy();
     let plain = |char: char| char.is_ascii_alphanumeric() || "_./-=:+@,%".contains(char);

@@ -1,4 +1,4 @@
-//! `verdict.json`: the judgement and the numbers, for programs.
+//! Serialises the check result and the statistics as the machine-readable `verdict.json`.
 
 use std::collections::BTreeMap;
 
@@ -16,20 +16,19 @@ use super::{Report, isolation, known};
 use crate::codec;
 use crate::systems::known::Explanation;
 
-/// Version of the file's format. Fields may be added under the same version; a reader skips those
-/// it does not know.
+/// Format version. Fields may be added without changing it, so readers must skip unknown fields.
 const FORMAT: u32 = 1;
 
 #[derive(Serialize)]
 struct VerdictFile<'a> {
     squall_verdict: u32,
-    /// The first field a person looks for.
+    /// The overall verdict, placed near the top for human readers.
     verdict: Verdict,
     #[serde(skip_serializing_if = "Option::is_none")]
     class: Option<Class>,
     interrupted: bool,
     exit_code: u8,
-    /// From when to when the violation happened that decided, on the time axis of the history.
+    /// Start and end of the violation that decided the verdict, on the history's time axis.
     #[serde(skip_serializing_if = "Option::is_none")]
     broke_ns: Option<(u64, u64)>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -40,30 +39,30 @@ struct VerdictFile<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     witness: Option<WitnessSummary<'a>>,
     notes: &'a [String],
-    /// The fields of a foreign file whose meaning is unknown.
+    /// Unrecognised fields in a history from another tool.
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
     ignored_fields: &'a [String],
-    /// What a recorded run confirmed and could not observe.
+    /// Summary of what a recorded run confirmed and what it could not observe.
     #[serde(skip_serializing_if = "Option::is_none")]
     account: Option<&'a Account>,
     outages: Outages,
     /// The files that power failures damaged or removed.
     #[serde(skip_serializing_if = "<[PowerLoss]>::is_empty")]
     power_losses: &'a [PowerLoss],
-    /// The store's answer to each fault that it refused, by the fault's number.
+    /// The store's response to each fault that it refused, by fault number.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     refused_faults: &'a BTreeMap<u64, String>,
-    /// Known bugs of the release that ran which can explain the verdict.
+    /// Known bugs in the tested release that could explain the verdict.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     known_bugs: Vec<Explanation>,
-    /// Of transactions.
+    /// Isolation levels; present only for transactional histories.
     #[serde(skip_serializing_if = "Option::is_none")]
     isolation: Option<isolation::Summary>,
     linearizability: &'a Objects,
     numbers: &'a Numbers,
 }
 
-/// The witness itself stands in `witness.txt` and `witness.jsonl`.
+/// A summary of the witness. The full witness is in `witness.txt` and `witness.jsonl`.
 #[derive(Serialize)]
 struct WitnessSummary<'a> {
     key: Option<&'a str>,
@@ -72,7 +71,7 @@ struct WitnessSummary<'a> {
     because: &'a [String],
 }
 
-/// The file's text.
+/// Returns the contents of `verdict.json`.
 pub(super) fn verdict(report: &Report) -> String {
     let (judgement, evidence) = (&report.judgement, &report.objects.evidence);
     let file = VerdictFile {

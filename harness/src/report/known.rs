@@ -1,4 +1,4 @@
-//! Known bugs of the program under test that can explain a broken safety rule.
+//! Finds known bugs of the system under test that could explain a safety violation.
 
 use squall_checker::history::mark::Header;
 use squall_checker::judge::Class;
@@ -10,7 +10,7 @@ use crate::plan::PLAN;
 use crate::systems::etcd;
 use crate::systems::known::{Explanation, KnownBug, Ran, explanations};
 
-/// Those that can explain the verdict; none if it is not `invalid` for something that clients saw.
+/// Returns the known bugs that could explain the verdict. Only safety violations have any.
 pub(super) fn bugs(report: &Report) -> Vec<Explanation> {
     let judgement = &report.judgement;
     let broken = judgement.findings.iter().filter(|finding| finding.class == Some(Class::Safety));
@@ -31,7 +31,7 @@ pub(super) fn bugs(report: &Report) -> Vec<Explanation> {
     explanations(&listed(header), &ran)
 }
 
-/// What the cluster file of the run lists, as its history says.
+/// Returns the known bugs listed in the run's cluster file, or else the built-in list for etcd.
 fn listed(header: &Header) -> Vec<KnownBug> {
     let plan = header.extra.get(PLAN);
     let listed = plan.and_then(|plan| plan.pointer("/system/cluster-file/cluster/known"));
@@ -41,7 +41,7 @@ fn listed(header: &Header) -> Vec<KnownBug> {
     }
 }
 
-/// What a person reads of them.
+/// Returns the report lines that list the matching known bugs.
 pub(super) fn lines(report: &Report) -> Vec<String> {
     let bugs = bugs(report);
     let head = (!bugs.is_empty())

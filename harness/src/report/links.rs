@@ -1,5 +1,5 @@
-//! Links from a page to files beside it. They are relative, so that they hold wherever the folders
-//! go together: on a disk, in an artifact of a CI, below `squall serve`.
+//! Builds links from an HTML page to nearby files. The links are relative, so they work wherever
+//! the directories are kept together: on disk, in a CI artifact or under `squall serve`.
 
 use std::fmt::Write;
 use std::fs;
@@ -10,11 +10,11 @@ use squall_checker::sorting::LightSort as _;
 
 use crate::results::RunFolder;
 
-/// Nodes whose logs are linked.
+/// Maximum number of nodes whose logs are linked.
 const NODES_MAX: usize = 20;
 
-/// The address of a file or folder for a page in the folder `from`; `None` if one is missing.
-/// `latest` becomes the run that it names today.
+/// Returns the URL of `to` relative to the directory `from`, or `None` if either does not exist.
+/// Symbolic links such as `latest` are resolved.
 pub(crate) fn link(from: &Path, to: &Path) -> Option<String> {
     let from = if from.as_os_str().is_empty() { Path::new(".") } else { from };
     let (from, to) = (fs::canonicalize(from).ok()?, fs::canonicalize(to).ok()?);
@@ -25,7 +25,6 @@ pub(crate) fn link(from: &Path, to: &Path) -> Option<String> {
     Some(up.chain(down).collect::<Vec<_>>().join("/"))
 }
 
-/// A name in an address: all but plain characters as `%20`.
 fn encoded(name: &std::ffi::OsStr) -> String {
     let mut address = String::new();
     for byte in name.as_encoded_bytes() {
@@ -40,7 +39,7 @@ fn encoded(name: &std::ffi::OsStr) -> String {
     address
 }
 
-/// Links to the page of a run and to what its nodes have logged; nothing where they are missing.
+/// Renders links to a run's report page and node logs, omitting those that do not exist.
 pub(crate) fn of_run(from: &Path, run: &Path) -> Markup {
     let folder = RunFolder::at(run.to_owned());
     let page = link(from, &folder.report_page());

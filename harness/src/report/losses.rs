@@ -1,5 +1,5 @@
-//! The files that power failures damaged or removed: how the run records them, and how a report names
-//! them.
+//! Defines the history record of files that power failures damaged or removed, and describes these
+//! losses in the report.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -11,44 +11,44 @@ use squall_checker::sorting::LightSort as _;
 use super::words::{plural, shown, tenths};
 use crate::codec;
 
-/// The `f` of the harness's line that holds a [`PowerLoss`].
+/// The `f` field of the history line that holds a [`PowerLoss`].
 pub(crate) const POWER_LOSS: &str = "power-loss";
 
-/// Most files of each kind that one line lists.
+/// Maximum number of disk files, and of scratch files, in one history line.
 pub(crate) const FILES_MAX: usize = 20;
 
-/// Most files in `/tmp` and `/dev/shm` that a sentence names.
+/// Maximum number of files in `/tmp` and `/dev/shm` that a message names.
 const SCRATCH_NAMED_MAX: usize = 5;
 
-/// What one power failure took from one node.
+/// The data that one node lost in one power failure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PowerLoss {
     pub(crate) node: String,
-    /// Files on its disk, the oldest loss first.
+    /// Affected files on the node's disk, oldest loss first.
     pub(crate) files: Vec<FileLoss>,
-    /// The files in its `/tmp` and `/dev/shm`, with their sizes.
+    /// Paths and sizes of the files in the node's `/tmp` and `/dev/shm`.
     pub(crate) scratch: Vec<(String, u64)>,
 }
 
-/// What a power failure took from a file on a disk.
+/// The data that one file on disk lost in a power failure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FileLoss {
     pub(crate) path: String,
     pub(crate) bytes: u64,
-    /// The age of its oldest change that was not durable.
+    /// Age of the file's oldest change that was not durable.
     pub(crate) age_ms: u64,
-    /// Whether the file lost its name, and not only bytes.
+    /// Whether the file lost its directory entry, not only data.
     pub(crate) lost_name: bool,
 }
 
-/// The losses of a run that took anything, in order of time.
+/// Returns the power losses recorded in `history`, in chronological order.
 pub(super) fn of(history: &History) -> Vec<PowerLoss> {
     let lines = history.marks.iter().filter(|mark| mark.event.f == POWER_LOSS);
     lines.filter_map(|mark| codec::from_value(&mark.event.value).ok()).collect()
 }
 
-/// One sentence for each of at most `most` files, with its oldest loss. The oldest come first, because a
-/// store that syncs loses only what it wrote last.
+/// Describes the oldest loss of each of up to `max_files` files. The oldest come first, because a
+/// store that syncs correctly loses only its latest writes.
 pub(super) fn of_disks(losses: &[PowerLoss], most: usize) -> Vec<String> {
     let mut oldest: BTreeMap<(&str, &str), &FileLoss> = BTreeMap::new();
     for PowerLoss { node, files, .. } in losses {
@@ -82,7 +82,7 @@ pub(super) fn of_disks(losses: &[PowerLoss], most: usize) -> Vec<String> {
     all.iter().take(most).map(sentence).chain(more).collect()
 }
 
-/// One sentence for each node that had files in `/tmp` or `/dev/shm` when its power failed.
+/// Returns one message per node that had files in `/tmp` or `/dev/shm` when its power failed.
 pub(super) fn of_scratch(losses: &[PowerLoss]) -> Vec<String> {
     let mut by_node: BTreeMap<&str, BTreeMap<&str, u64>> = BTreeMap::new();
     for loss in losses.iter().filter(|loss| !loss.scratch.is_empty()) {

@@ -1,26 +1,26 @@
-//! Where markup becomes text. `maud` escapes what stands in it; here characters that a reader does
-//! not see are spelled out, whoever wrote them, so that no caller can forget.
+//! Serialises markup to text. `maud` escapes HTML syntax; this module also escapes invisible
+//! characters, in one place so that no caller can forget to.
 
 use std::borrow::Cow;
 
 use maud::{Markup, PreEscaped, html};
 use squall_checker::escape::visible;
 
-/// A `<style>` of our own rules.
+/// Returns a `<style>` element. `css` is not escaped and must be trusted.
 pub(super) fn style(css: &str) -> Markup {
     debug_assert!(!css.contains('<'), "a style sheet of ours holds no markup");
     html! { style { (PreEscaped(css)) } }
 }
 
-/// A `<script>` of our own.
+/// Returns a `<script>` element. `text` is not escaped and must be trusted.
 pub(super) fn script(text: &str) -> Markup {
     debug_assert!(!text.contains("</"), "a script of ours ends no element");
     html! { script { (PreEscaped(text)) } }
 }
 
-/// Data for the script: an element that nothing runs. `text` is JSON, or has ASCII alone.
+/// Returns a non-executable `<script>` element that carries data. `text` must be JSON or ASCII.
 pub(super) fn data(id: &str, kind: &str, text: &str) -> Markup {
-    // Nothing is escaped within a script, and `<` may end it; JSON may spell any character.
+    // HTML escapes do not work inside a script and `<` could end it, so use JSON's `\u` escapes.
     let is_plain = |c: char| c.is_ascii() && c != '<' && c != '\u{7f}';
     let text: Cow<'_, str> = if text.chars().all(is_plain) {
         text.into()
@@ -36,14 +36,14 @@ pub(super) fn data(id: &str, kind: &str, text: &str) -> Markup {
     html! { script id=(id) type=(kind) { (PreEscaped(text)) } }
 }
 
-/// Marks of SVG that hold nothing.
+/// SVG elements that are written self-closing when they are empty.
 const MARKS: [&str; 6] = ["circle", "line", "path", "polygon", "polyline", "rect"];
 
-/// The text of a file: one element per line, hidden characters as `\u{202e}`.
+/// Serialises `markup` with one element per line and invisible characters escaped as in `\u{202e}`.
 pub(super) fn written(markup: &Markup) -> String {
     let mut out = String::with_capacity(markup.0.len() + markup.0.len() / 16);
     let mut rest = markup.0.as_str();
-    // Between two tags, and never within text, which has no `>` of its own.
+    // `><` occurs only between tags, because `>` is escaped in text.
     while let Some(end) = rest.find("><") {
         let tag = &rest[..end];
         rest = &rest[end + 1..];
@@ -71,7 +71,7 @@ fn spelled(text: &str) -> Cow<'_, str> {
         return Cow::Borrowed(text);
     }
     let lines: Vec<String> = text.split('\n').map(|line| visible(line, usize::MAX)).collect();
-    // The two characters that XML forbids and `visible` lets pass.
+    // XML forbids these two characters, but `visible` does not escape them.
     Cow::Owned(lines.join("\n").replace('\u{fffe}', r"\u{fffe}").replace('\u{ffff}', r"\u{ffff}"))
 }
 

@@ -1,9 +1,9 @@
-//! What a person or a program reads about a run, and the only code beside the command line that
-//! prints.
+//! Presents the results of a run to people and programs. Apart from the command line, only this
+//! module prints.
 //!
-//! [`Report`] holds a judgement with the numbers of its history; [`text`] says it to a person,
-//! [`json`] to a program. Everything follows from the history and the nodes' traces, so that
-//! `squall check` says what `squall run` said.
+//! [`Report`] holds a check result and the history's statistics; [`text`] renders it for people and
+//! [`json`] for programs. A report depends only on the history and the nodes' traces, so
+//! `squall check` prints the same as `squall run` did.
 
 mod account;
 mod axis;
@@ -61,52 +61,52 @@ use crate::results::Page;
 use crate::results::Picture;
 use crate::results::{JudgementFiles, RunFolder};
 
-/// A judged history.
+/// The result of checking a history, with its statistics and diagrams.
 #[derive(Debug)]
 pub struct Report {
-    /// What was run; none for a foreign history.
+    /// Header of the run; `None` for another tool's history.
     pub header: Option<Header>,
-    /// What it is worth.
+    /// The verdict and its findings.
     pub judgement: Judgement,
-    /// What was judged, object by object.
+    /// Summary of what was checked, per object.
     pub objects: Objects,
-    /// What it cost.
+    /// Statistics of the operations, such as counts and latencies.
     pub numbers: Numbers,
-    /// The proof as a picture, if a safety rule is broken and pictures are wanted.
+    /// Diagram of the witness, if a safety property is violated and diagrams were requested.
     pub picture: Option<Picture>,
-    /// The messages around a broken trace rule, if its events are known.
+    /// Space-time diagram of the messages around a violated trace rule, if its events are known.
     pub spacetime: Option<Picture>,
 }
 
-/// What a page tells beside the judgement.
+/// The inputs of a report page other than the report itself.
 #[derive(Debug, Clone, Copy)]
 pub struct Material<'a> {
-    /// What was judged.
+    /// The history that was checked.
     pub history: &'a History,
-    /// The traces of the nodes, if there are any.
+    /// The nodes' traces, if there are any.
     pub traces: Option<&'a NodeTraces>,
-    /// The run's folder, with its plan and logs.
+    /// The run directory, which holds the plan and the logs.
     pub folder: Option<&'a RunFolder>,
-    /// How a command names the run or the file.
+    /// The argument that identifies this run or file in suggested commands.
     pub named: &'a str,
 }
 
-/// Where the reader finds the witness.
+/// Location of the witness, which the report refers to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WitnessAt {
-    /// In these files, as the reader would type them.
+    /// The witness is in files, whose paths are given as the user would type them.
     Files {
-        /// `witness.txt`.
+        /// Path of `witness.txt`.
         witness: String,
-        /// `spacetime.html`.
+        /// Path of `spacetime.html`.
         spacetime: String,
     },
-    /// Nowhere: it has to be printed.
+    /// There are no files, so the witness is printed in the report.
     Inline,
 }
 
 impl WitnessAt {
-    /// In the files of this run.
+    /// Returns the location of the witness files in `run_dir`.
     pub fn folder(folder: &RunFolder) -> WitnessAt {
         let typed = |file: &Path| folder.as_typed(file).display().to_string();
         WitnessAt::Files {
@@ -116,27 +116,27 @@ impl WitnessAt {
     }
 }
 
-/// How much is said, so that a terminal shows the decisive lines together and `report.txt` all of
-/// them.
+/// Limits on the length of a text report: compact for a terminal, or complete for `report.txt`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Findings beside the decisive one.
+    /// Maximum number of findings besides the decisive one.
     findings: usize,
-    /// Evidence lines of the decisive finding; the others have theirs only in the full report.
+    /// Maximum evidence lines of the decisive finding. Other findings show evidence only in the
+    /// full report.
     evidence: usize,
-    /// Rows in the table of faults.
+    /// Maximum number of rows in the fault table.
     faults: usize,
-    /// Characters about the target of a fault.
+    /// Maximum length of a fault's target description.
     fault_chars: usize,
-    /// Characters of one line: names and log lines are as long as somebody else made them.
+    /// Maximum line length, since names and log lines from the input may be arbitrarily long.
     line_chars: usize,
 }
 
 impl Limits {
-    /// For a terminal or a CI log. A dozen faults are what a person compares by eye.
+    /// Limits for a terminal or a CI log. A reader can compare about a dozen faults at a glance.
     pub const COMPACT: Limits =
         Limits { findings: 4, evidence: 10, faults: 12, fault_chars: 18, line_chars: 240 };
-    /// For `report.txt`.
+    /// Limits for `report.txt`, which omits practically nothing.
     pub const FULL: Limits = Limits {
         findings: usize::MAX,
         evidence: usize::MAX,
@@ -146,43 +146,42 @@ impl Limits {
     };
 }
 
-/// What a report holds beside the verdict and its reasons: each costs as much as judging a history
-/// by a fast rule does.
+/// Selects the optional parts of a report. Each costs about as much as a fast-path check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Extent {
-    /// Latencies per kind and phase.
+    /// True to compute latencies per operation kind and phase.
     pub latencies: bool,
-    /// Pictures of what is broken.
+    /// True to draw diagrams of violations.
     pub pictures: bool,
 }
 
 impl Extent {
-    /// What a run folder holds.
+    /// All optional parts, as stored in a run directory.
     pub const ALL: Extent = Extent { latencies: true, pictures: true };
 }
 
-/// The operation of this number, as a page names it: 1 was invoked first.
+/// Returns the operation with the given number, counting from 1 in invocation order, as pages do.
 pub fn operation_at(history: &History, number: u32) -> Option<&Operation> {
     let order = axis::rows::by_time(history);
     let place = *order.get(usize::try_from(number).ok()?.checked_sub(1)?)?;
     history.operations.get(place as usize)
 }
 
-/// The number of an operation, as [`operation_at`] takes it.
+/// Returns the number of `operation`; the inverse of [`operation_at`].
 fn number_of(history: &History, operation: &Operation) -> u64 {
     let rank = |it: &Operation| (it.invoked_ns, it.invoke_line());
     let before = history.operations.iter().filter(|it| rank(it) < rank(operation));
     before.count() as u64 + 1
 }
 
-/// The transactions that break a promised level.
+/// Draws the transactions that violate a guaranteed isolation level.
 fn of_transactions(history: &History, levels: &Levels) -> Option<Picture> {
     let run = history.header.as_ref().map(|header| page::crumb(header, &[]));
     Some(isolation::exhibit(levels)?.picture(&run.unwrap_or_default()))
 }
 
 impl Report {
-    /// The report on a history that was judged and counted.
+    /// Assembles the report from a history's check result and statistics.
     pub(crate) fn on(
         history: &History,
         extent: Extent,
@@ -209,26 +208,26 @@ impl Report {
         }
     }
 
-    /// The exit code of the run that was judged.
+    /// Returns the process exit code for this report's verdict.
     pub fn exit_code(&self) -> u8 {
         exit::of_verdict(self.judgement.verdict, self.judgement.interrupted)
     }
 
-    /// The verdict and what proves it, styled for [`stdout::print`]; ends with a line end.
+    /// Returns the verdict and its evidence, styled for [`stdout::print`] and ending with a
+    /// newline.
     pub fn verdict_text(&self, witness: &WitnessAt) -> String {
         text::verdict(self, witness, &Limits::COMPACT)
     }
 
-    /// What `squall run` prints by default: the verdict, the most useful hints, and `link`, the
-    /// line that names the report page.
+    /// Returns the default output of `squall run`: the verdict, the most useful hints, and `link`,
+    /// the line that names the report page.
     pub(crate) fn brief_text(&self, witness: &WitnessAt, folder: &RunFolder, link: &str) -> String {
         let end = hints::brief(self, folder) + link.trim_start();
         let paragraphs = text::paragraphs(self, witness, &Limits::COMPACT);
         brief::fit(paragraphs, brief::LINES_MAX.saturating_sub(end.lines().count())) + &end
     }
 
-    /// The operator's numbers as a compact block, set off by an empty line; empty if there is
-    /// nothing to count.
+    /// Returns the statistics as a compact block set off by an empty line; empty if there are none.
     pub fn numbers_text(&self) -> String {
         self.numbers_within(&Limits::COMPACT)
     }
@@ -245,12 +244,12 @@ impl Report {
         text::set_off(&lines)
     }
 
-    /// The page of this report.
+    /// Renders this report as an HTML page.
     pub fn page(&self, of: &Material<'_>) -> Page {
         run_page::page(self, of)
     }
 
-    /// The files that go into the run folder. They depend on the history and the traces alone.
+    /// Returns the result files for the run directory, which depend only on the history and traces.
     pub fn files(&self) -> JudgementFiles {
         let witness = self.judgement.witness.as_ref();
         let at =
@@ -260,7 +259,7 @@ impl Report {
         JudgementFiles {
             verdict: json::verdict(self),
             report: anstream::adapter::strip_str(&(verdict + &numbers)).to_string(),
-            // Lines of a history are JSON and so UTF-8; what is not could not have been read.
+            // History lines are JSON, which was parsed as UTF-8, so this conversion loses nothing.
             witness: witness
                 .map(|witness| {
                     (witness.text(), String::from_utf8_lossy(&witness.history_lines()).into_owned())

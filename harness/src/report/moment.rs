@@ -1,10 +1,11 @@
-//! When a promise was broken: the time to which the faults in force belong.
+//! Determines when a violation happened, so that the report can name the faults active at that
+//! time.
 
 use squall_checker::judge::Judgement;
 use squall_checker::transactions::Levels;
 
-/// From when to when the violation that decided happened, on the time axis of the history; `None` if
-/// nothing was broken, or at no certain time.
+/// Returns the start and end of the violation that decided the verdict, on the history's time axis.
+/// Returns `None` if there is no violation or its time is unknown.
 pub(crate) fn broke_ns(judgement: &Judgement) -> Option<(u64, u64)> {
     let breaking = judgement.decisive()?.neighbourhood.iter().flat_map(|around| &around.events);
     let breaking = breaking.filter(|event| event.breaks);

@@ -1,16 +1,14 @@
-//! The operator's numbers: how much was done, how fast, what the faults cost, and what the nodes
-//! counted.
+//! Computes the statistics of a run: outcome counts, latencies, the impact of each fault on
+//! clients, and node counters.
 //!
-//! Everything follows from the history, so that `squall check` prints what `squall run` printed.
-//! What they mean:
+//! Everything is derived from the history, so `squall check` prints the same figures as
+//! `squall run`.
 //!
-//! - A *first success* after a moment is the earliest return of an operation that itself began
-//!   after it. One that was under way when the fault struck, or waited for the heal inside a node,
-//!   says nothing about service afterwards.
-//! - A fault is *in force* from the moment its mechanism said so to the moment its heal was asked
-//!   for.
-//! - *Worst client* is the client that waited longest for its own first success; clients that tried
-//!   nothing more do not count.
+//! - The *first success* after a given time is the earliest completion of a successful operation
+//!   invoked after that time. Operations already in flight say nothing about later service.
+//! - A fault is *active* from when its mechanism reports it applied until its heal is requested.
+//! - The *worst client* is the client that waited longest for its own first success. Clients that
+//!   invoked no further operations do not count.
 
 mod latency;
 mod success;
@@ -30,41 +28,41 @@ pub use self::success::{FirstSuccess, Share};
 use super::crash_points::Lost;
 use crate::plan::POSTED;
 
-/// Under which name the clients' own counters stand in the history.
+/// Pseudo node name under which the history records the clients' counters.
 const CLIENTS: &str = "clients";
 
-/// All numbers of one history.
+/// Statistics derived from one history.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Numbers {
-    /// How operations ended.
+    /// Number of operations with each outcome.
     pub outcomes: Outcomes,
-    /// Length of the load, from the first invocation to the last return, in milliseconds.
+    /// Duration of the load, from the first invocation to the last completion.
     pub load_ms: u64,
-    /// Failed and unknown operations by the kind of their error, most frequent first.
+    /// Number of failed and indeterminate operations per error kind, most frequent first.
     pub errors: Vec<(String, u64)>,
-    /// What the clients counted themselves: `retries`, `reconnects`.
+    /// Counters kept by the clients, such as `retries` and `reconnects`.
     pub clients: BTreeMap<String, u64>,
-    /// Latency per kind and phase; empty if nobody asked.
+    /// Latency per operation kind and phase; empty unless latencies were requested.
     pub latency: Vec<LatencyRow>,
-    /// What operations are called, by name.
+    /// Names of the operation kinds that occur, such as `read`.
     #[serde(skip)]
     pub kinds: BTreeSet<String>,
-    /// What each injection was and did, in the order of the schedule.
+    /// Details and impact of each fault injection, in schedule order.
     pub faults: Vec<FaultRow>,
-    /// What each node counted, by name.
+    /// Counter values by node name, then by counter name.
     pub nodes: BTreeMap<String, BTreeMap<String, u64>>,
-    /// The worst lateness of the harness's own ticker, in milliseconds.
+    /// Longest delay of the harness's own periodic timer.
     pub worst_stall_ms: u64,
 }
 
-/// How operations ended.
+/// Number of operations with each outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
 pub struct Outcomes {
-    /// Successes.
+    /// Number of successful operations.
     pub ok: u64,
-    /// Definite failures.
+    /// Number of operations that definitely failed.
     pub failed: u64,
-    /// Outcomes nobody knows.
+    /// Number of indeterminate operations.
     pub unknown: u64,
 }
 
@@ -77,65 +75,64 @@ impl Outcomes {
         }
     }
 
-    /// All of them.
+    /// Returns the number of operations, regardless of outcome.
     pub fn all(&self) -> u64 {
         self.ok + self.failed + self.unknown
     }
 }
 
-/// One injection, for the operator.
+/// Report of one fault injection: its request, its verification and its impact on clients.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct FaultRow {
-    /// Its number in the schedule.
+    /// The fault's number in the schedule.
     pub id: u64,
-    /// Its kind.
+    /// The fault kind, such as `partition`.
     pub kind: String,
-    /// What was asked, as the plan has it.
+    /// The fault as the plan requested it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub asked: Option<Value>,
-    /// What it came to, as the nemesis recorded it.
+    /// The concrete targets and parameters, as recorded by the nemesis.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resolved: Option<Value>,
-    /// Why it was not injected.
+    /// The reason for skipping the fault; `None` if it was injected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub skipped: Option<String>,
-    /// Whether its probe saw it bite.
+    /// Whether a probe confirmed that the fault took effect.
     pub bit: bool,
-    /// Whether its bite was seen on a program of ours that stood for the node.
+    /// Whether the effect was observed on a Squall helper process instead of the node itself.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub by_proxy: bool,
-    /// Whether its probe saw it healed.
+    /// Whether a probe confirmed that the fault was healed.
     pub healed: bool,
-    /// What was lost of what its nodes had written.
+    /// Unsynced data that the target nodes lost.
     #[serde(skip_serializing_if = "Lost::is_nothing")]
     pub lost: Lost,
-    /// What clients had of it; `None` if it never came into force.
+    /// The fault's impact on clients; `None` if it was never applied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub felt: Option<Felt>,
 }
 
-/// What clients had of a fault.
+/// The impact of a fault on client operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Felt {
-    /// When it came into force, in nanoseconds of the history.
+    /// Time at which the fault was applied, on the history's time axis.
     pub applied_ns: u64,
-    /// How long it was in force, in milliseconds.
+    /// How long the fault was active.
     pub lasted_ms: u64,
-    /// Operations begun while it was in force.
+    /// Success ratio of the operations invoked while the fault was active.
     pub availability: Share,
-    /// After it came into force.
+    /// Time from the start of the fault to any client's first success.
     pub first_success: FirstSuccess,
-    /// After it came into force, for the client that waited longest.
+    /// Time from the start of the fault to the slowest client's first success.
     pub first_success_worst_client: FirstSuccess,
-    /// After its heal was probed.
+    /// Time from the confirmed heal to any client's first success.
     pub first_success_healed: FirstSuccess,
-    /// After its heal was probed, for the client that waited longest.
+    /// Time from the confirmed heal to the slowest client's first success.
     pub first_success_healed_worst_client: FirstSuccess,
 }
 
 impl Numbers {
-    /// Counts a history; latencies too, if they are wanted, which costs as much again as everything
-    /// else.
+    /// Computes the statistics of `history`. Including latencies roughly doubles the cost.
     pub fn of(history: &History, with_latencies: bool) -> Numbers {
         let timeline = Timeline::of(history);
         let Sums { outcomes, load_ms, kinds } = Sums::of(history);
@@ -158,8 +155,8 @@ impl Numbers {
         }
     }
 
-    /// The largest value of a counter with the node that has it; the first node by name where
-    /// several have.
+    /// Returns the node with the highest value of `counter`, and that value. Ties go to the first
+    /// name.
     pub fn worst_node(&self, counter: &str) -> Option<(&str, u64)> {
         let values = self
             .nodes
@@ -169,7 +166,7 @@ impl Numbers {
     }
 }
 
-/// What one pass through the operations tells.
+/// Totals gathered in one pass over the operations.
 struct Sums {
     outcomes: Outcomes,
     load_ms: u64,
@@ -186,7 +183,7 @@ impl Sums {
             outcomes.add(operation.outcome);
             began_ns = began_ns.min(operation.invoked_ns);
             ended_ns = ended_ns.max(operation.returned_ns().unwrap_or(operation.invoked_ns));
-            // Most histories have a few names in long runs or none new after the first lines.
+            // Skip the set lookup while consecutive operations have the same function.
             if last != Some(operation.f) {
                 last = Some(operation.f);
                 let name = history.function(operation);
@@ -200,8 +197,8 @@ impl Sums {
 }
 
 fn errors(history: &History) -> Vec<(String, u64)> {
-    // Counted by number, as there may be a million of them: without a reason, without a reply, and
-    // each kind.
+    // Count by index, as there may be millions. Slot 0 is "no reason given", slot 1 "no reply", and
+    // the rest are the history's error kinds.
     let mut counts = vec![0; history.error_kinds.len() + 2];
     for operation in history.operations.iter().filter(|operation| operation.outcome != Outcome::Ok)
     {
@@ -214,18 +211,18 @@ fn errors(history: &History) -> Vec<(String, u64)> {
     let kinds = ["no reason given", "no reply"].into_iter().chain(history.error_kinds.iter());
     let mut by_kind: BTreeMap<&str, u64> = BTreeMap::new();
     for (kind, count) in kinds.zip(counts).filter(|(_, count)| *count > 0) {
-        // A kind may be called as we call the want of one.
+        // A real error kind may have the same name as one of the two placeholders.
         *by_kind.entry(kind).or_default() += count;
     }
     let mut errors: Vec<(String, u64)> =
         by_kind.into_iter().map(|(kind, count)| (kind.to_owned(), count)).collect();
-    // Stable: kinds that are equally frequent stay in the order of their names.
+    // The sort is stable, so equally frequent kinds stay in name order.
     errors.light_sort_by_key(|(_, count)| std::cmp::Reverse(*count));
     errors
 }
 
 fn faults(history: &History, timeline: &Timeline) -> Vec<FaultRow> {
-    // The index of successes costs 50 bytes per operation: not for nothing.
+    // The success index costs 50 bytes per operation, so build it only if there are faults.
     if timeline.injections.is_empty() {
         return Vec::new();
     }
@@ -233,11 +230,11 @@ fn faults(history: &History, timeline: &Timeline) -> Vec<FaultRow> {
         let seats = header.extra.get("seats").and_then(Value::as_u64).filter(|seats| *seats > 0)?;
         Some((seats, u64::from(header.clients)))
     });
-    // A writer that stays at a follower is always refused, which is not an outage.
+    // A writer pinned to a follower is always refused, which is not an outage.
     let posted = history.header.as_ref().and_then(|header| header.extra.get(POSTED)?.as_array());
     let is_posted = |seat: u64| posted.is_some_and(|seats| seats.contains(&seat.into()));
-    // A client goes on as process + seats after each unknown outcome; seats beyond the clients only
-    // do final reads.
+    // After an unknown outcome, a client continues as `process + n_slots`. Slots beyond the number
+    // of clients only do final reads.
     let client_of = |process| {
         stride
             .map(|(seats, clients)| (process % seats, clients))
@@ -254,7 +251,7 @@ fn faults(history: &History, timeline: &Timeline) -> Vec<FaultRow> {
     timeline.injections.iter().map(|injection| fault(injection, &successes, end_ns)).collect()
 }
 
-/// Whether a clock, or of several nodes any, was looked at by proxy (`squall_nemeses::clock::By`).
+/// Returns whether any node's clock was probed through a proxy (`squall_nemeses::clock::By`).
 fn is_by_proxy(probe: &Value) -> bool {
     let of_one =
         |probe: &Value| probe.pointer("/clock/by").and_then(Value::as_str) == Some("proxy");

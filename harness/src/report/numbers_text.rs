@@ -1,4 +1,4 @@
-//! The operator's numbers as a compact block of text.
+//! Formats the statistics of a run as a compact block of text.
 
 use serde_json::Value;
 use squall_checker::sorting::LightSort as _;
@@ -9,11 +9,10 @@ use super::table::Table;
 use super::words::{count, millis, percent, plural, shortened, shown, tenths};
 use super::{Limits, crash_points};
 
-/// Longest name of an operation's kind, a phase or an error, in characters: they may come from a
-/// foreign file.
+/// Maximum length of an operation kind, phase or error name, which may come from another tool.
 const NAME_CHARS_MAX: usize = 20;
 
-/// The block, one line per entry.
+/// Formats the statistics, returning one string per output line.
 pub(super) fn lines(numbers: &Numbers, evidence: &Evidence, limits: &Limits) -> Vec<String> {
     let mut lines = latency_lines(&numbers.latency);
     lines.extend(fault_lines(&numbers.faults, limits));
@@ -39,7 +38,7 @@ fn latency_lines(rows: &[LatencyRow]) -> Vec<String> {
     for row in rows {
         let all = row.outcomes.all();
         let quantiles = [row.p50_us, row.p95_us, row.p99_us, row.p999_us];
-        // A kind that never succeeded has no latency, and 0.00 would look like a very good one.
+        // A kind that never succeeded has no latency; 0.00 would look like a very good one.
         let quantiles = quantiles
             .map(|time_us| if row.outcomes.ok == 0 { "-".into() } else { millis(time_us) });
         let outcomes = [
@@ -72,7 +71,7 @@ fn fault_lines(faults: &[FaultRow], limits: &Limits) -> Vec<String> {
                 .into(),
         );
     }
-    // Sentences, which would make the table too wide to read.
+    // Remarks go below the table, which they would make too wide.
     let said: Vec<String> = faults.iter().filter_map(remark).collect();
     lines.extend(said.iter().take(limits.faults).map(|line| shortened(line, limits.line_chars)));
     lines.extend(more_than(said.len(), limits));
@@ -107,13 +106,13 @@ fn first_success(first: FirstSuccess) -> String {
     }
 }
 
-/// What a fault was resolved to.
+/// Describes a fault's resolved target, shortened to fit `limits`.
 fn on(fault: &FaultRow, limits: &Limits) -> String {
     let text = target(&fault.kind, fault.asked.as_ref(), fault.resolved.as_ref());
     shortened(&shown(&text), limits.fault_chars)
 }
 
-/// The same with what else must be known of it, in one text.
+/// Describes a fault's target followed by any remark, or only the reason if it was skipped.
 pub(super) fn what(fault: &FaultRow, limits: &Limits) -> String {
     match (&fault.skipped, remark_on(fault)) {
         (None, Some(why)) => format!("{}, {why}", on(fault, limits)),
@@ -122,13 +121,13 @@ pub(super) fn what(fault: &FaultRow, limits: &Limits) -> String {
     }
 }
 
-/// A line of its own for what the table has no room for.
+/// Formats a fault's remark, if any, as a line to print below the table.
 fn remark(fault: &FaultRow) -> Option<String> {
     let why = remark_on(fault)?;
     Some(shown(&format!("fault {} ({}): {why}", fault.id, name(&fault.kind))))
 }
 
-/// Why a fault was not injected, or what else must be known of it.
+/// Returns a remark if the fault was skipped, ineffective, unhealed or verified only indirectly.
 fn remark_on(fault: &FaultRow) -> Option<String> {
     Some(match (&fault.skipped, fault.bit, fault.healed) {
         (Some(reason), ..) => format!("skipped: {reason}"),
@@ -139,10 +138,13 @@ fn remark_on(fault: &FaultRow) -> Option<String> {
     })
 }
 
-/// The shape a fault was asked to have, the links it was asked to be on, or its failure domain, and
-/// the nodes it came to (`isolate-one n3`, `around n2`, `rack2`, `n1, n3`); the nodes that joined
-/// by it (`n4 n5`, `n1 by n4`) or are members no longer (`without n2, n3`); where it has none of
-/// them, how many links it named, or all that was resolved.
+/// Describes what a fault targeted, using the first of these forms that applies:
+///
+/// - the nodes that joined (`n4 n5`, `n1 by n4`);
+/// - the requested shape, links or failure domain, and the chosen nodes (`isolate-one n3`,
+///   `around n2`, `rack2`, `n1, n3`);
+/// - the number of links, the nodes that went down, or the removed members (`without n2, n3`);
+/// - the whole resolved value.
 pub(super) fn target(kind: &str, asked: Option<&Value>, resolved: Option<&Value>) -> String {
     let fault = asked.and_then(|asked| asked.get(kind));
     if let Some(spine) = fault.and_then(|fault| fault.get("spine")?.as_u64()) {
@@ -152,7 +154,7 @@ pub(super) fn target(kind: &str, asked: Option<&Value>, resolved: Option<&Value>
         fault.and_then(|fault| ["shape", "on", "domain"].iter().find_map(|name| fault.get(name)));
     let n_links =
         fault.and_then(|fault| Some(format!("{} links", fault.get("links")?.as_object()?.len())));
-    // A shape with parameters is an object of its name.
+    // A shape with parameters is an object whose only key is the shape's name.
     let shape = shape.and_then(|shape| {
         shape.as_str().or_else(|| shape.as_object()?.keys().next().map(String::as_str))
     });
@@ -163,7 +165,7 @@ pub(super) fn target(kind: &str, asked: Option<&Value>, resolved: Option<&Value>
     if let Some(joined) = joined {
         return node.map_or_else(|| joined.clone(), |node| format!("{node} by {joined}"));
     }
-    // One of the user's own that hits no node by itself.
+    // A user-defined fault without target nodes applies to the whole cluster.
     if node.is_none() && resolved.is_some_and(|all| all["state"].get("commands").is_some()) {
         return "all".into();
     }
@@ -179,7 +181,7 @@ pub(super) fn target(kind: &str, asked: Option<&Value>, resolved: Option<&Value>
     }
 }
 
-/// The nodes that were chosen: `n1, n3`; in older histories it was one, under another name.
+/// Lists the chosen nodes, such as `n1, n3`. Older histories have a single `node` field instead.
 fn nodes_hit(resolved: &Value) -> Option<String> {
     let chosen = resolved.get("nodes").or_else(|| resolved.get("node"))?;
     let nodes: Vec<&str> = match chosen {
@@ -189,15 +191,15 @@ fn nodes_hit(resolved: &Value) -> Option<String> {
     (!nodes.is_empty()).then(|| nodes.join(", "))
 }
 
-/// The nodes of which a fault of several asks this: `n1, n3`.
+/// Lists the nodes in the array `field` of a resolved fault's state, such as `n1, n3`.
 fn named(resolved: &Value, what: &str) -> Option<String> {
     let named = resolved.get("state")?.get(what)?.as_array()?;
     let nodes: Vec<&str> = named.iter().filter_map(Value::as_str).collect();
     (!nodes.is_empty()).then(|| nodes.join(", "))
 }
 
-/// A JSON value without its punctuation, for people: `{"node":"n3","pairs":[["n1","n2"]]}` is `node
-/// n3 pairs n1 n2`.
+/// Formats JSON without punctuation: `{"node":"n3","pairs":[["n1","n2"]]}` becomes
+/// `node n3 pairs n1 n2`.
 fn plain(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
@@ -243,7 +245,7 @@ fn counter_line(numbers: &Numbers) -> Option<String> {
     (!facts.is_empty()).then(|| facts.join(", "))
 }
 
-/// Retransmits and drops of every node, worst first.
+/// Formats the TCP retransmits and packet drops of every node, highest first.
 fn network_line(numbers: &Numbers) -> Option<String> {
     let of = |counter: &str| {
         let mut values: Vec<(&String, u64)> = numbers
@@ -251,7 +253,7 @@ fn network_line(numbers: &Numbers) -> Option<String> {
             .iter()
             .filter_map(|(node, counters)| Some((node, *counters.get(counter)?)))
             .collect();
-        // Stable: nodes that are equally bad stay in the order of their names.
+        // The sort is stable, so nodes with equal counts stay in name order.
         values.light_sort_by_key(|(_, value)| std::cmp::Reverse(*value));
         let values: Vec<String> = values
             .into_iter()

@@ -1,4 +1,5 @@
-//! Which objects were judged, each by which algorithm: a table for programs, one line for a person.
+//! Summarises which objects were checked and by which algorithm, as a table for `verdict.json` and
+//! as one line of text.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,42 +15,42 @@ use super::evidence::Evidence;
 use super::hints::pasted;
 use super::words::{count, plural};
 
-/// Objects that are listed one by one: a history may have a million keys.
+/// Maximum number of objects listed individually; a history may have a million keys.
 const LISTED_MAX: usize = 1_000;
 
-/// What was judged, as it stands in `verdict.json`.
+/// The per-object check results, as written to `verdict.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Objects {
-    /// The model's name.
+    /// Name of the consistency model, such as `cas-register`.
     pub model: &'static str,
-    /// Why this model: `asked`, `declared` by the header, or `guessed`.
+    /// How the model was chosen: `asked` for by the user, `declared` in the header, or `guessed`.
     chosen: &'static str,
-    /// How many objects there are.
+    /// Total number of objects, including those not listed.
     n_objects: usize,
-    /// How many each algorithm decided, or was the last to try.
+    /// Number of objects that each algorithm decided or was the last to attempt.
     algorithms: BTreeMap<&'static str, usize>,
-    /// The objects: those that are not valid first, then in the history's order.
+    /// Per-object results, worst verdict first, then in history order.
     objects: Vec<ObjectRow>,
-    /// How many are not listed.
+    /// Number of objects omitted from `objects`.
     #[serde(skip_serializing_if = "is_zero")]
     not_listed: usize,
-    /// The command of `--model-program`.
+    /// The command given to `--model-program`.
     #[serde(skip)]
     pub(crate) model_program: Option<String>,
-    /// It is here because this is the only part of a `Report` that can gain fields.
+    /// Stored here because this is the only part of a `Report` that can gain fields.
     #[serde(skip)]
     pub(super) evidence: Evidence,
 }
 
-/// One object.
+/// The check result of one object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct ObjectRow {
-    /// Its key or keys, or the element of a set; null for operations without a key.
+    /// The object's key or keys, or its set element; `None` for operations without a key.
     name: Option<String>,
     operations: usize,
     algorithm: &'static str,
     verdict: Verdict,
-    /// Why it is unknown, and how far it is proved.
+    /// Why the verdict is unknown, and how much of the history was proved valid.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
 }
@@ -59,10 +60,10 @@ fn is_zero(number: &usize) -> bool {
 }
 
 impl Objects {
-    /// What an examination found, object by object.
+    /// Summarises the per-object results of a check.
     pub(super) fn of(history: &History, examination: &Examination, extent: Extent) -> Objects {
         let mut listed: Vec<_> = examination.objects.iter().collect();
-        // Stable: among equals the history's order.
+        // The sort is stable, so objects with the same verdict stay in history order.
         listed.light_sort_by_key(|object| std::cmp::Reverse(object.verdict()));
         let rows = listed.into_iter().take(LISTED_MAX).map(|object| ObjectRow {
             name: object.name(history).map(String::from),
@@ -91,16 +92,16 @@ impl Objects {
         }
     }
 
-    /// The command that checks a history by the same model program, if there is one. `named` is
-    /// the history as a shell takes it.
+    /// Returns the `squall check` command for a history, with the same `--model-program`, if any.
+    /// `path_arg` must already be quoted for the shell.
     pub(super) fn check_command(&self, named: &str) -> String {
         let option = |command| format!(" --model-program {}", pasted(Path::new(command)));
         let option = self.model_program.as_ref().map(option).unwrap_or_default();
         format!("squall check {named}{option}")
     }
 
-    /// `checked as cas-register: 78 objects (algorithm: zones), 1 (algorithm: frontier)`; nothing if
-    /// there was nothing to check.
+    /// Returns a line such as `checked as cas-register: 78 objects (algorithm: zones), 1
+    /// (algorithm: frontier)`, or `None` if nothing was checked.
     pub(super) fn line(&self) -> Option<String> {
         let mut shares: Vec<(&str, usize)> =
             self.algorithms.iter().map(|(name, number)| (*name, *number)).collect();

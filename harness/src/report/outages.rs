@@ -1,7 +1,8 @@
-//! Outages: for how long no client got an answer, measured separately for reads and writes.
+//! Measures outages, the periods in which no client got a response, separately for reads and
+//! writes.
 //!
-//! An outage lasts from an attempt that is unavailable or unanswered to the next conclusive answer to
-//! any client. Final reads are not load, and are left out.
+//! An outage lasts from an attempt that is refused as unavailable or goes unanswered until the next
+//! conclusive response to any client. Final reads are not part of the load and are excluded.
 
 use std::collections::BTreeMap;
 
@@ -19,13 +20,13 @@ use super::words::{count, percent, tenths};
 use crate::client::ANSWERS;
 use crate::plan::{FINAL, POSTED};
 
-/// An attempt that is answered in the end counts as unanswered meanwhile if no client got an answer for
-/// this much longer than the median latency.
+/// A wait counts as an outage, even if the attempt is eventually answered, when no client gets a
+/// response for this much longer than the median latency.
 pub(crate) const SLOW_ANSWER_MS: u64 = 100;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// The outages of a history. A kind of operation that was never attempted has none.
+/// Read and write outages of a history. A field is `None` if no such operation was attempted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Outages {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -34,40 +35,39 @@ pub(crate) struct Outages {
     pub(crate) writes: Option<Availability>,
 }
 
-/// The outages of one kind of operation.
+/// Outage statistics for either reads or writes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Availability {
     /// The longest outage, rounded up; 0 if there was none.
     pub(crate) longest_ms: u64,
-    /// When it began, on the history's clock.
+    /// Start of the longest outage, on the history's time axis.
     #[serde(skip_serializing_if = "Option::is_none")]
     longest_began_ns: Option<u64>,
-    /// Whether it still lasted when the load ended.
+    /// Whether the longest outage lasted until the end of the load.
     longest_never_ended: bool,
-    /// The time without an outage, of `observed_ms`.
+    /// The part of `observed_ms` that was outside any outage.
     available_ms: u64,
-    /// From the first attempt to the end of the last one.
+    /// Time from the first invocation to the last completion.
     observed_ms: u64,
 }
 
-/// An operation of the load.
+/// An operation of the load, reduced to what outage detection needs.
 #[derive(Debug, Clone, Copy)]
 struct Attempt {
     invoked_ns: u64,
-    /// When it returned; its invocation if it never did.
+    /// Completion time, or the invocation time if the operation never completed.
     ended_ns: u64,
     is_answered: bool,
-    /// Whether a failure of it says that the store is unavailable.
+    /// Whether a failure of this attempt shows that the store is unavailable.
     can_begin_outage: bool,
 }
 
 impl Outages {
-    /// Measures the outages of a history.
     pub(crate) fn of(history: &History, timeline: &Timeline) -> Outages {
         let final_ns = timeline.phase_began_ns(FINAL).unwrap_or(u64::MAX);
         let field = |name: &str| history.header.as_ref()?.extra.get(name);
         let n_seats = field(SEATS).and_then(Value::as_u64).unwrap_or(1).max(1);
-        // A writer that stays at a follower is always refused, which is not an outage.
+        // A writer pinned to a follower is always refused, which is not an outage.
         let posted = field(POSTED).and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
         let (workloads, locks) = (Workloads::of(history), HeldLocks::of(history));
         let (mut reads, mut writes) = (Vec::new(), Vec::new());
@@ -88,15 +88,16 @@ impl Outages {
         Outages { reads: Availability::of(reads), writes: Availability::of(writes) }
     }
 
-    /// Each kind that was attempted, with its name.
+    /// Returns the statistics for `reads` and `writes` by name, omitting a kind with no attempts.
     pub(super) fn kinds(self) -> impl Iterator<Item = (&'static str, Availability)> {
         let all = [("reads", self.reads), ("writes", self.writes)];
-        // A file without real times has nothing to measure.
+        // A history without real timestamps has no duration to measure.
         all.into_iter()
             .filter_map(|(name, kind)| Some((name, kind.filter(|it| it.observed_ms > 0)?)))
     }
 
-    /// `longest outage: reads 30 ms from 5.1 s, writes none; …`; nothing without attempts.
+    /// Returns report lines such as `longest outage: reads 30 ms from 5.1 s, writes none`, or no
+    /// lines if there were no attempts.
     pub(super) fn lines(self) -> Vec<String> {
         let list = |describe: fn(Availability) -> String| {
             let kinds = self.kinds().map(|(name, kind)| format!("{name} {}", describe(kind)));
@@ -134,8 +135,9 @@ impl Availability {
             let next_answer = answers.get(answers.partition_point(|it| it.ended_ns < invoked_ns));
             let until_ns = next_answer.map_or(end_ns, |answer| answer.ended_ns).max(invoked_ns);
             let length_ns = until_ns - invoked_ns;
-            // The store was at work on that answer while this attempt was open, as when only a follower
-            // refuses. An attempt that is answered itself is always such a case.
+            // The store was serving the next answered operation while this attempt was pending, as
+            // when only a follower refuses. This always holds for an attempt that is itself
+            // answered.
             let was_serving = next_answer.is_some_and(|answer| answer.invoked_ns <= ended_ns);
             if was_serving && length_ns <= slow_ns {
                 continue;
@@ -154,31 +156,31 @@ impl Availability {
         Some(result)
     }
 
-    /// The share of the time without an outage, from 0 to 1.
+    /// Returns the fraction of time without an outage, or `None` if no time was observed.
     pub(crate) fn share(self) -> Option<f64> {
         (self.observed_ms > 0).then(|| self.available_ms as f64 / self.observed_ms as f64)
     }
 
-    /// `16 200 ms from 5.1 s`.
+    /// Describes the longest outage, such as `16 200 ms from 5.1 s`.
     pub(super) fn describe_longest(self) -> String {
         let Some(began_ns) = self.longest_began_ns else { return "none".into() };
         let end = if self.longest_never_ended { " to the end" } else { "" };
         format!("{} ms from {} s{end}", count(self.longest_ms), tenths(began_ns / NS_PER_MS))
     }
 
-    /// `41.0 %`.
+    /// Formats the time without an outage as a percentage, such as `41.0 %`.
     pub(super) fn describe_share(self) -> String {
         percent(self.available_ms, self.observed_ms)
     }
 }
 
-/// When each lock was held. A client program reports a held lock like any other failure, so only the
-/// history can tell that the store answered.
+/// The intervals during which each lock was held. A client program reports a held lock like any
+/// other failure, so only the history shows that the store did respond.
 struct HeldLocks(BTreeMap<Option<KeyId>, Vec<(u64, u64)>>);
 
 impl HeldLocks {
-    /// A lock counts as held from the start of an acquisition to the end of its holder's next operation
-    /// on it, which is the release.
+    /// A lock counts as held from the invocation of an acquire to the completion of the holder's
+    /// release.
     fn of(history: &History) -> HeldLocks {
         let mut held: BTreeMap<Option<KeyId>, Vec<(u64, u64)>> = BTreeMap::new();
         let mut holders: BTreeMap<(Option<KeyId>, u64), usize> = BTreeMap::new();
@@ -202,7 +204,7 @@ impl HeldLocks {
         HeldLocks(held)
     }
 
-    /// Whether this is an acquisition that reached the store and failed while the lock was held.
+    /// Returns whether `operation` is an acquire that reached the store while the lock was held.
     fn explain_failure(&self, history: &History, operation: &Operation) -> bool {
         if history.function(operation) != "acquire"
             || history.error_kind(operation) == Some("unreachable")

@@ -1,7 +1,7 @@
-//! The frame of every page, one file that fetches nothing, and the parts that pages share.
+//! Provides the HTML skeleton and the components shared by all pages. Each page is one
+//! self-contained file that fetches nothing.
 //!
-//! The policy in its head allows the one style sheet and the one script, by their hashes, and
-//! nothing else.
+//! Its Content Security Policy allows only the embedded style sheet and script, by their hashes.
 
 use std::sync::LazyLock;
 
@@ -18,21 +18,21 @@ use crate::results::Picture;
 pub(crate) static STYLE: LazyLock<String> =
     LazyLock::new(|| css(&format!("{PICTURE}{PAGE}{AXIS}")));
 
-/// SHA-256 of [`STYLE`], base64. A test compares; it also says the right one.
+/// Base64 SHA-256 of [`STYLE`]. A test checks it and prints the correct value on a mismatch.
 pub(crate) const STYLE_HASH: &str = "HD86uN714VHJbxmo/27L6QdY8uDbuO9il59ApPzGf84=";
 
-/// What a page may do beside showing itself.
+/// The active features that a page's Content Security Policy allows.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Kind {
-    /// Nothing.
+    /// No scripts and no forms.
     Still,
-    /// Run the script that has this hash.
+    /// Runs the script with this hash.
     Scripted(&'static str),
-    /// Send its form to the server, and load itself again after so many seconds.
+    /// Submits forms to the server, and optionally reloads after this many seconds.
     Served(Option<u32>),
 }
 
-/// A whole page with this title around its main element.
+/// Wraps `body` in a complete HTML document.
 pub(crate) fn frame(title: &str, kind: Kind, body: &Markup) -> String {
     let (script, form, again_s) = match kind {
         Kind::Still => (String::new(), "'none'", None),
@@ -59,24 +59,24 @@ pub(crate) fn frame(title: &str, kind: Kind, body: &Markup) -> String {
     format!("<!doctype html>\n{}", written(&page))
 }
 
-/// A picture with its words: a page of its own, and a part of the report.
+/// A diagram of a violation with its explanation, used as a page of its own or a report section.
 #[derive(Debug, Clone)]
 pub(crate) struct Exhibit {
-    /// What the page is called.
+    /// Title of the stand-alone page.
     pub(crate) title: String,
-    /// What is wrong, in a few words.
+    /// A short description of the violation.
     pub(crate) heading: String,
-    /// The same in sentences.
+    /// Sentences that explain the violation.
     pub(crate) why: Vec<String>,
     pub(crate) drawing: Drawing,
-    /// What its signs mean.
+    /// Explanation of the diagram's symbols.
     pub(crate) signs: Markup,
-    /// The same as tables.
+    /// The diagram's data as tables.
     pub(crate) evidence: Markup,
 }
 
 impl Exhibit {
-    /// Picture, signs and evidence, without the words.
+    /// Renders the diagram, legend and tables, without the heading and explanation.
     pub(crate) fn body(&self) -> Markup {
         html! {
             div.panel { (self.drawing.markup()) }
@@ -85,7 +85,7 @@ impl Exhibit {
         }
     }
 
-    /// As files that stand alone; `run` says what was run.
+    /// Renders stand-alone SVG and HTML files. `breadcrumb` identifies the run.
     pub(crate) fn picture(&self, run: &Markup) -> Picture {
         let main = html! {
             main {
@@ -99,7 +99,7 @@ impl Exhibit {
     }
 }
 
-/// What was run, with more facts behind it.
+/// Renders the line that identifies a run (name, system, workload, seed), followed by `extra`.
 pub(crate) fn crumb(header: &Header, more: &[String]) -> Markup {
     let facts = [
         long(&header.run),
@@ -111,13 +111,13 @@ pub(crate) fn crumb(header: &Header, more: &[String]) -> Markup {
     html! { p.crumb { b { "squall" } @for fact in facts { span { (fact) } } } }
 }
 
-/// What signs mean: only those that the picture has.
+/// Renders a legend from `(is_present, text)` pairs, listing only the symbols that are present.
 pub(crate) fn legend(signs: &[(bool, &str)]) -> Markup {
     let shown = signs.iter().filter(|(is_there, _)| *is_there);
     html! { ul.legend { @for (_, text) in shown { li { (text) } } } }
 }
 
-/// A table with these titles; each row with whether it is what is wrong.
+/// Renders an HTML table. A row whose flag is `true` is highlighted as part of a violation.
 pub(crate) fn table<const N: usize>(
     titles: [impl Render; N],
     rows: impl Iterator<Item = ([Markup; N], bool)>,
@@ -136,12 +136,12 @@ pub(crate) fn table<const N: usize>(
     }
 }
 
-/// Cells of plain text.
+/// Converts strings into escaped table cells.
 pub(crate) fn cells<const N: usize>(texts: [String; N]) -> [Markup; N] {
     texts.map(|text| html! { (text) })
 }
 
-/// `key k3` as the beginning of what is said; a name like `n2` stays as it is.
+/// Capitalises `text` and appends a full stop. A leading name such as `n2` keeps its case.
 pub(crate) fn sentence(text: &str) -> String {
     let is_name = text.split([' ', ',', ':']).next().is_some_and(|word| word.contains(is_digit));
     let mut characters = text.chars();

@@ -1,5 +1,5 @@
-//! How far a run is: a bar on a terminal, a line every few seconds elsewhere. Always on stderr:
-//! stdout is for the answer alone.
+//! Shows the progress of a run: a bar on a terminal, and otherwise a line every few seconds. It
+//! always writes to stderr, because stdout is reserved for the result.
 
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
@@ -8,12 +8,12 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::words::{count, plural};
 
-/// Between two plain lines: often enough that a CI log looks alive, seldom enough that a 15 s run
-/// stays under five lines.
+/// Interval between progress lines when stderr is not a terminal: short enough that a CI log looks
+/// alive, long enough that a 15 s run prints fewer than five lines.
 const PLAIN_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A run's progress. The owner calls [`Progress::tick`] as often as it likes; drawing is limited
-/// here.
+/// Progress indicator of a run. Output is rate-limited, so [`RunProgress::tick`] can be called
+/// often.
 #[derive(Debug)]
 pub struct Progress {
     total: Duration,
@@ -27,21 +27,21 @@ enum Shown {
     Nothing,
 }
 
-/// Where a run stands.
+/// A snapshot of a run's progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Tick<'a> {
-    /// Since the run began.
+    /// Time since the start of the run.
     pub elapsed: Duration,
-    /// Operations completed.
+    /// Number of completed operations.
     pub operations: u64,
-    /// Faults in force at this moment.
+    /// Number of currently active faults.
     pub faults: u64,
-    /// The phase: `warm-up`, `storm`, `recovery`, `final`, `judging`.
+    /// The current phase: `warm-up`, `storm`, `recovery`, `final` or `judging`.
     pub phase: &'a str,
 }
 
 impl Progress {
-    /// Starts to show a run that is meant to take `total`.
+    /// Starts showing progress for a run that is expected to take `total`.
     pub fn start(total: Duration) -> Progress {
         let shown = if std::io::stderr().is_terminal() {
             Shown::Bar(bar(total))
@@ -51,12 +51,12 @@ impl Progress {
         Progress { total, shown }
     }
 
-    /// Shows nothing: for a supervisor that reports for its runs.
+    /// Creates an indicator that prints nothing, for runs whose supervisor reports progress itself.
     pub fn hidden() -> Progress {
         Progress { total: Duration::ZERO, shown: Shown::Nothing }
     }
 
-    /// Takes note of where the run is.
+    /// Updates the bar, or prints a progress line if one is due.
     pub fn tick(&mut self, tick: Tick<'_>) {
         match &mut self.shown {
             Shown::Bar(bar) => {
@@ -66,7 +66,7 @@ impl Progress {
             Shown::Lines { next_at } => {
                 if tick.elapsed >= *next_at {
                     *next_at = next_line_at(tick.elapsed);
-                    // A closed stderr is no reason to lose a run.
+                    // A closed stderr must not abort the run.
                     let _ = writeln!(std::io::stderr().lock(), "{}", plain_line(self.total, tick));
                 }
             }
@@ -75,8 +75,7 @@ impl Progress {
     }
 }
 
-/// Removes the bar, so that what follows stands alone; also when the task that owned it was
-/// cancelled.
+/// Clears the bar before any later output, even if the owning task was cancelled.
 impl Drop for Progress {
     fn drop(&mut self) {
         if let Shown::Bar(bar) = &self.shown {
@@ -105,7 +104,7 @@ fn plain_line(total: Duration, tick: Tick<'_>) -> String {
     format!("{elapsed_s:>3} of {} s  {tick}", count(total_s))
 }
 
-/// The next whole multiple of the interval: lines keep their beat whatever the rhythm of the ticks.
+/// Returns the next multiple of the interval, so that irregular ticks do not make the lines drift.
 fn next_line_at(elapsed: Duration) -> Duration {
     let passed = elapsed.as_secs() / PLAIN_INTERVAL.as_secs();
     PLAIN_INTERVAL * u32::try_from(passed + 1).unwrap_or(u32::MAX)

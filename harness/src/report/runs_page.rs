@@ -1,4 +1,5 @@
-//! The list of runs as a page without a script: each view is an address, so that it can be sent.
+//! Renders the list of runs for `squall serve`. The page has no script: every view has its own URL,
+//! so that it can be shared.
 
 use chrono::{DateTime, Utc};
 use maud::{Markup, html};
@@ -14,40 +15,40 @@ use super::text;
 use super::words::{count, plural, shortened};
 use squall_checker::judge::timeline::Timeline;
 
-/// What a list shows.
+/// The data for one page of the run list.
 #[derive(Debug)]
 pub(crate) struct Listing<'a> {
-    /// The folder of the runs.
+    /// The results directory.
     pub(crate) folder: &'a str,
     pub(crate) rows: Vec<Row<'a>>,
-    /// The address of the history of all nights, if there are nights.
+    /// URL of the page of failures across fuzzing campaigns, if there are any campaigns.
     pub(crate) nights: Option<String>,
-    /// How many rows match, and how many there are.
+    /// Number of matching rows, and the total number of rows.
     pub(crate) found: (usize, usize),
-    /// What was asked for: the text of the search.
+    /// The text in the search box.
     pub(crate) search: &'a str,
-    /// Name and address of each other view, and whether it is this one.
+    /// Name and URL of each filter, and whether it is active.
     pub(crate) views: Vec<(String, String, bool)>,
-    /// The address at which each column sorts.
+    /// Title of each column, and the URL that sorts by it.
     pub(crate) sorts: [(&'static str, String); 8],
-    /// The next page, if there is one.
+    /// URL of the next page, if there is one.
     pub(crate) next: Option<String>,
 }
 
-/// A run, or a job that made many.
+/// A row of the run list: a single run, or a job that made many runs.
 #[derive(Debug)]
 pub(crate) struct Row<'a> {
     pub(crate) card: &'a Card,
     pub(crate) at: DateTime<Utc>,
-    /// What the job is called, if it is not a run.
+    /// Display name of the job's kind; `None` for a single run.
     pub(crate) job: Option<&'static str>,
     pub(crate) goes_on: bool,
-    /// The address of the runs that failed alike.
+    /// URL of the list of runs with the same failure.
     pub(crate) alike: Option<String>,
 }
 
 impl Listing<'_> {
-    /// The page.
+    /// Renders the page, which reloads itself while a listed run is in progress.
     pub(crate) fn html(&self) -> String {
         let (found, all) = self.found;
         let going = self.rows.iter().any(|row| row.goes_on);
@@ -110,7 +111,7 @@ impl Listing<'_> {
     }
 }
 
-/// A run that goes on: what was recorded by now, which reloads itself.
+/// Renders a self-reloading page with the history recorded so far by a run in progress.
 pub(crate) fn live(name: &str, history: &History) -> String {
     let timeline = Timeline::of(history);
     let numbers = Numbers::of(history, false);

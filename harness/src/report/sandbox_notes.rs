@@ -1,4 +1,4 @@
-//! Notes on properties of the sandbox that may explain a verdict.
+//! Produces notes on properties of the sandbox that may explain a verdict.
 
 use squall_checker::history::History;
 use squall_checker::verdict::Verdict;
@@ -10,7 +10,7 @@ use super::losses;
 const UNICAST_ONLY: &str = "nodes can reach each other only by IPv4 unicast; if the store discovers its peers by \
      multicast, broadcast or IPv6, pass it `$PEERS` instead";
 
-/// The notes for a history with this verdict.
+/// Returns the sandbox notes that are relevant to `verdict`.
 pub(super) fn of(history: &History, evidence: &Evidence, verdict: Verdict) -> Vec<String> {
     let header = history.header.as_ref();
     let has_peers = has_cluster_file(header) && header.is_some_and(|it| it.nodes.len() > 1);

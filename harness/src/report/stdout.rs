@@ -1,7 +1,7 @@
-//! The only places that write for a person: the answer to stdout, everything else to stderr.
+//! Writes all output meant for the user: results go to stdout, and everything else to stderr.
 //!
-//! A reader that closes the pipe early (`squall list faults | head -1`) is content, not an error:
-//! failed writes are passed over.
+//! Write errors are ignored, because a reader may close the pipe early
+//! (`squall list faults | head -1`).
 
 use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,27 +11,26 @@ use anstyle::{AnsiColor, Style};
 use super::words::{shown, wrapped};
 use crate::exit::UsageError;
 
-/// `error:` in clap's own style, so that all errors of the program look alike.
+/// The style of `error:`. It matches clap's, so that all errors look alike.
 const ERROR: Style = AnsiColor::Red.on_default().bold();
 const HINT: Style = AnsiColor::Cyan.on_default();
 
-/// Writes `text` to stdout as it is; styles in it are dropped where nobody can see them (NO_COLOR,
-/// a pipe, a dumb terminal).
+/// Writes `text` to stdout, dropping ANSI styles for `NO_COLOR`, a pipe or a dumb terminal.
 pub fn print(text: &str) {
     let mut out = anstream::stdout().lock();
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }
 
-/// Writes a value that came from a node, and a line end: as it is into a pipe, where a program
-/// wants it whole; with control characters shown on a terminal.
+/// Prints a value that came from a node, followed by a newline. Control characters are escaped on a
+/// terminal; a pipe gets the value unchanged.
 pub fn print_foreign(text: &str) {
     let mut out = std::io::stdout().lock();
     let line = if out.is_terminal() { format!("{}\n", shown(text)) } else { format!("{text}\n") };
     let _ = out.write_all(line.as_bytes()).and_then(|()| out.flush());
 }
 
-/// Writes a sentence to stderr that the user should know and need not act on: at a terminal in short
-/// lines, elsewhere in one, which can be searched.
+/// Writes an informational message to stderr: wrapped on a terminal, and otherwise on one line so
+/// that it can be searched for.
 pub fn note(text: &str) {
     let text = shown(text);
     let lines = match std::io::stderr().is_terminal() {
@@ -49,7 +48,7 @@ pub(crate) fn be_brief() {
     IS_BRIEF.store(true, Ordering::Relaxed);
 }
 
-/// Whether [`be_brief`] was called.
+/// Returns whether [`enable_brief_output`] was called.
 pub(crate) fn is_brief() -> bool {
     IS_BRIEF.load(Ordering::Relaxed)
 }

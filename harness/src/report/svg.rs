@@ -1,56 +1,51 @@
-//! The marks that every picture is made of, how wide its text is, and the picture around them.
+//! Provides the SVG primitives, text metrics and root element shared by all diagrams.
 
 use maud::{Markup, html};
 
 use super::markup::{style, written};
 use super::tokens::{PICTURE, css};
 
-/// Width of one character of the monospaced text, 12.5 px: layout needs no font.
+/// Width of one character of the 12.5 px monospaced font, so that layout needs no font file.
 pub(crate) const CHAR_PX: f64 = 7.55;
-/// The same at 11.5 px.
+/// Width of one character of the 11.5 px monospaced font.
 pub(crate) const SMALL_PX: f64 = 6.95;
 
-/// A number with one digit behind the point, so that no platform's last bit reaches a file; none
-/// where it is 0.
+/// Formats a coordinate with at most one decimal, so that floating-point differences between
+/// platforms do not reach the output.
 pub(crate) fn n(value: f64) -> String {
     let rounded = (value * 10.0).round() / 10.0;
-    // Minus zero is zero.
+    // Normalise negative zero.
     format!("{}", if rounded == 0.0 { 0.0 } else { rounded })
 }
 
-/// A rectangle.
 pub(crate) fn rect(x: f64, y: f64, width: f64, height: f64, class: &str) -> Markup {
     html! { rect x=(n(x)) y=(n(y)) width=(n(width)) height=(n(height)) class=(class) {} }
 }
 
-/// A rectangle with round corners.
 pub(crate) fn rounded([x, y, width, height]: [f64; 4], radius: f64, class: &str) -> Markup {
     html! {
         rect x=(n(x)) y=(n(y)) width=(n(width)) height=(n(height)) rx=(n(radius)) class=(class) {}
     }
 }
 
-/// A straight line.
 pub(crate) fn line(x1: f64, y1: f64, x2: f64, y2: f64, class: &str) -> Markup {
     html! { line x1=(n(x1)) y1=(n(y1)) x2=(n(x2)) y2=(n(y2)) class=(class) {} }
 }
 
-/// One line of text; `anchor` is `start`, `middle` or `end`.
+/// Draws one line of text. `anchor` is `start`, `middle` or `end`.
 pub(crate) fn text(x: f64, y: f64, anchor: &str, class: &str, text: &str) -> Markup {
     html! { text x=(n(x)) y=(n(y)) text-anchor=(anchor) class=(class) { (text) } }
 }
 
-/// A path.
 pub(crate) fn path(d: &str, class: &str) -> Markup {
     html! { path d=(d) class=(class) {} }
 }
 
-/// A circle.
 pub(crate) fn circle(x: f64, y: f64, radius: f64, class: &str) -> Markup {
     html! { circle cx=(n(x)) cy=(n(y)) r=(n(radius)) class=(class) {} }
 }
 
-/// A picture: its marks, in pixels from the upper left, and what it shows to who cannot see it.
+/// An SVG image: its size in pixels, its accessible name and its elements.
 #[derive(Debug, Clone)]
 pub(crate) struct Drawing {
     pub(crate) width: f64,
@@ -60,19 +55,19 @@ pub(crate) struct Drawing {
 }
 
 impl Drawing {
-    /// For a page, which has the style.
+    /// Renders the image for embedding in a page, which supplies the style sheet.
     pub(crate) fn markup(&self) -> Markup {
         self.with(&html! {})
     }
 
-    /// As a file of its own.
+    /// Renders the image as a stand-alone SVG file with its own style sheet.
     pub(crate) fn file(&self) -> String {
         written(&self.with(&style(&css(PICTURE))))
     }
 
     fn with(&self, style: &Markup) -> Markup {
         let (width, height) = (self.width.round(), self.height.round());
-        // On a narrow screen: how far it may be scaled down before it is scrolled.
+        // The class sets how far a narrow screen may scale the image down before it scrolls.
         let class = match width {
             ..=430.0 => "slim",
             ..=700.0 => "natural",

@@ -1,15 +1,15 @@
-//! Columns for people: names to the left, numbers to the right.
+//! Formats text tables with left-aligned name columns and right-aligned number columns.
 
-/// A table with one heading row. Cells hold text that is fit for a terminal already.
+/// A text table with one heading row. Cells must already be escaped for the terminal.
 #[derive(Debug)]
 pub(crate) struct Table {
     rows: Vec<Vec<String>>,
-    /// So many leading columns hold names and stand to the left; the others hold numbers.
+    /// Number of leading columns that hold left-aligned names; the others hold numbers.
     n_names: usize,
 }
 
 impl Table {
-    /// A table of these headings, of which the first `n_names` stand over names.
+    /// Creates a table whose first `n_names` columns are left-aligned.
     pub(crate) fn new<'a>(n_names: usize, headings: impl IntoIterator<Item = &'a str>) -> Table {
         Table { rows: vec![headings.into_iter().map(str::to_owned).collect()], n_names }
     }
@@ -19,7 +19,7 @@ impl Table {
         self.rows.push(cells.into_iter().collect());
     }
 
-    /// One line per row, headings first, without trailing blanks.
+    /// Formats one line per row, headings first, without trailing spaces.
     pub(crate) fn lines(&self) -> Vec<String> {
         let n_columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
         let width = |column: usize| {

@@ -1,4 +1,4 @@
-//! The text of every kind of verdict, as a person sees it without colour.
+//! Tests of the terminal report for every kind of verdict, with colours stripped.
 
 pub(super) mod story;
 
@@ -22,10 +22,10 @@ fn report(story: &Story) -> Report {
     )
 }
 
-/// What `squall run` prints, without styles, as if its results folder were `results`.
+/// Returns the unstyled output of `squall run`, with the results directory shown as `results`.
 fn printed(story: &Story) -> String {
     let report = report(story);
-    // Lines break by the length of its path, whatever TMPDIR says.
+    // Line wrapping depends on the length of this path, so `TMPDIR` is ignored.
     let results = tempfile::tempdir_in("/tmp").unwrap();
     let folder = RunFolder::create(results.path(), "quorum", 7).unwrap();
     std::fs::write(folder.plan(), "{}").unwrap();
@@ -255,8 +255,8 @@ fn the_files_of_a_run_follow_from_its_history_alone() {
 #[test]
 fn the_first_success_is_of_an_operation_that_began_after_the_moment() {
     let numbers = report(&Story::good()).numbers;
-    // Injected at 1 501 ms while an operation is under way; the first to begin after it is refused,
-    // the next serves.
+    // The fault is injected at 1501 ms, during an operation. Client 0's next operation fails, and
+    // the one after that succeeds.
     let felt = numbers.faults[0].felt.unwrap();
     assert_eq!(felt.first_success, FirstSuccess::AfterMs(story::FIRST_SUCCESS_MS));
     assert!(felt.first_success_worst_client > felt.first_success, "{felt:?}");

@@ -1,8 +1,8 @@
-//! The verdict and what proves it, as text: what was run, one line per fact, the verdict word at
-//! the start of a line.
+//! Formats the verdict and its evidence as text: what was run, then one fact per line, with the
+//! verdict word at the start of a line.
 //!
-//! Everything readable without colour. Whatever came from a node, a file or a user passes [`shown`]
-//! on its way.
+//! The text is readable without colour. Everything that came from a node, a file or a user is
+//! escaped, as by [`escape_text`].
 
 use std::collections::BTreeMap;
 
@@ -19,20 +19,21 @@ use super::words::{broken, count, of_kind, percent, plural, shortened, shown};
 use super::{Limits, Report, WitnessAt, account, known, losses};
 use crate::systems::program::Program;
 
-/// Lines of a witness that is printed for want of a file: six operations with what explains them.
+/// Maximum lines of a witness printed inline, when it has no file: six operations with
+/// explanations.
 const WITNESS_LINES_MAX: usize = 24;
 
-/// Longest last line of a finding's evidence on a terminal, in characters.
+/// Maximum length of the last line of a finding's evidence on a terminal, in characters.
 const LAST_LINE_CHARS: usize = 4_000;
 /// A finding's message often ends with its conclusion, so it gets more room than other lines.
 const MESSAGE_CHARS: usize = 320;
 
-/// What was run, how it went, and the verdict.
+/// Formats the run's description, its outcome counts and the verdict with its evidence.
 pub(super) fn verdict(report: &Report, witness_at: &WitnessAt, limits: &Limits) -> String {
     paragraphs(report, witness_at, limits).into_iter().map(|paragraph| paragraph.text).collect()
 }
 
-/// The text of [`verdict`], in paragraphs that the brief output can choose from.
+/// Returns the text of [`format_verdict`] as paragraphs from which the brief output can choose.
 pub(super) fn paragraphs(
     report: &Report,
     witness_at: &WitnessAt,
@@ -75,7 +76,7 @@ pub(super) fn paragraphs(
     for line in other_findings(&judgement.findings, limits) {
         add(Importance::OtherFinding, &[line]);
     }
-    // Beside a valid verdict they are only figures.
+    // With a valid verdict, lost data explains nothing, so it is not mentioned.
     if !is_valid {
         for lost in losses::of_disks(&report.objects.evidence.losses, limits.findings) {
             add(Importance::LikelyCause, &[format!("  {lost}")]);
@@ -97,22 +98,22 @@ fn wrap(line: impl AsRef<str>) -> String {
     if line.starts_with("    ") { format!("{line}\n") } else { broken(line) }
 }
 
-/// Lines as text.
+/// Joins `lines`, ending each with a newline.
 pub(super) fn block(lines: &[String]) -> String {
     lines.iter().map(|line| format!("{line}\n")).collect()
 }
 
-/// Lines as text after an empty line; nothing for no lines.
+/// Joins `lines` after a blank line. Returns an empty string if there are no lines.
 pub(super) fn set_off(lines: &[String]) -> String {
     if lines.is_empty() { String::new() } else { format!("\n{}", block(lines)) }
 }
 
-/// Whether a header says more than how a foreign file is to be read.
+/// Returns whether `header` describes a run, rather than only how to parse another tool's history.
 fn names_a_run(header: &Header) -> bool {
     header.is_of_run() || header.clients > 0 || !(header.run.is_empty() && header.system.is_empty())
 }
 
-/// `quorum N=3 R=1 W=1, 5 nodes, register, 10 clients, seed 7`.
+/// Describes what was run, such as `quorum N=3 R=1 W=1, 5 nodes, register, 10 clients, seed 7`.
 fn subject(header: Option<&Header>, numbers: &Numbers) -> String {
     let Some(header) = header.filter(|header| names_a_run(header)) else {
         let kinds: Vec<String> = numbers.kinds.iter().take(5).map(|kind| shown(kind)).collect();
@@ -132,7 +133,7 @@ fn subject(header: Option<&Header>, numbers: &Numbers) -> String {
 pub(super) fn operations(numbers: &Numbers) -> String {
     let outcomes = &numbers.outcomes;
     let all = outcomes.all();
-    // A share only where there is something to share: `0 failed` says it all.
+    // Omit the percentage for a count of zero.
     let with_share = |part: u64, word: &str| match part {
         0 => format!("0 {word}"),
         part => format!("{} {word} ({})", count(part), percent(part, all)),
@@ -142,7 +143,7 @@ pub(super) fn operations(numbers: &Numbers) -> String {
     format!("{}: {} ok, {failed}, {unknown}", plural(all, "operation"), count(outcomes.ok))
 }
 
-/// `14 faults: 9 partitions, 5 kills; all took effect, all healed`.
+/// Summarises the faults, such as `14 faults: 9 partitions, 5 kills; all took effect, all healed`.
 pub(super) fn faults(rows: &[FaultRow], refusals: &BTreeMap<u64, String>) -> String {
     let is_refused = |row: &FaultRow| refusals.contains_key(&row.id);
     let injected: Vec<&FaultRow> = rows.iter().filter(|row| row.skipped.is_none()).collect();
@@ -154,7 +155,7 @@ pub(super) fn faults(rows: &[FaultRow], refusals: &BTreeMap<u64, String>) -> Str
     if injected.is_empty() {
         return format!("no faults{skipped}");
     }
-    // In order of first appearance, as the schedule has them.
+    // List the kinds in order of first appearance in the schedule.
     let mut kinds: Vec<&str> = Vec::new();
     let mut n_of: BTreeMap<&str, u64> = BTreeMap::new();
     for row in &injected {
@@ -191,7 +192,8 @@ fn headline(report: &Report, limits: &Limits) -> String {
     format!("{style}{}{style:#}  {message}{until}", judgement.verdict.word().to_uppercase())
 }
 
-/// What a valid verdict means to somebody who runs a database, if the objects are registers.
+/// Explains linearizability in plain language if the verdict is valid and the objects are
+/// registers.
 fn in_plain_words(report: &Report) -> Option<&'static str> {
     let judgement = &report.judgement;
     let is_linearizable = judgement.verdict == Verdict::Valid
@@ -211,8 +213,7 @@ fn style_of(verdict: Verdict) -> Style {
     color.on_default().bold()
 }
 
-/// A finding in one line. Safety is what everybody takes `invalid` for; the other classes are
-/// named.
+/// Formats a finding on one line. The class is named unless it is safety, which readers assume.
 fn sentence(finding: &RuleFinding, limits: &Limits) -> String {
     let message = visible(&finding.message, limits.line_chars.max(MESSAGE_CHARS));
     match finding.class {
@@ -221,10 +222,11 @@ fn sentence(finding: &RuleFinding, limits: &Limits) -> String {
     }
 }
 
-/// The last line is never left out, and hardly ever shortened: of a node's log it mostly has the cause.
+/// Formats a finding's evidence within `limits`. The last line is always kept and rarely shortened,
+/// because in a node's log it usually states the cause.
 fn evidence(finding: &RuleFinding, limits: &Limits) -> Vec<String> {
     let Some((last, others)) = finding.evidence.split_last() else { return Vec::new() };
-    // A line that says what is left out must save more than itself.
+    // Never replace just one line with the "more lines" marker.
     let n_shown = if others.len() <= limits.evidence { others.len() } else { limits.evidence - 1 };
     let shown = others[..n_shown].iter().map(|line| visible(line, limits.line_chars));
     let left_out =
@@ -242,7 +244,8 @@ fn witness_lines(witness: &Witness, at: &WitnessAt, limits: &Limits) -> Vec<Stri
         }
         WitnessAt::Inline => {
             let text = witness.text();
-            // The last paragraph is the table; what it means is said above.
+            // The last paragraph of the witness text is its table; the explanation was printed
+            // above.
             let table = text.trim_end().rsplit("\n\n").next().unwrap_or_default();
             let lines = table
                 .lines()
@@ -255,7 +258,7 @@ fn witness_lines(witness: &Witness, at: &WitnessAt, limits: &Limits) -> Vec<Stri
     }
 }
 
-/// What the other rules found, strongest first, each with its verdict; in the full report with its
+/// Formats the findings after the decisive one, most severe first. The full report adds their
 /// evidence.
 fn other_findings(findings: &[RuleFinding], limits: &Limits) -> Vec<String> {
     let others = findings.iter().skip(1);

@@ -1,42 +1,41 @@
-//! Compressed time: moments to pixels so that order and equality are exact and lengths are not.
+//! Maps times to pixels on a compressed axis that preserves order and equality, but not durations.
 //!
-//! A violation of a millisecond may follow a pause of a minute. Every distinct moment gets a step
-//! of its own, wider by the logarithm of the time it stands for; the axis prints the times. What is
-//! left of and right of what can be read off exactly, what is how long cannot.
+//! A millisecond-long violation may follow a minute-long pause. Each distinct time therefore gets
+//! its own step, whose width grows with the logarithm of its duration, and the axis prints the real
+//! times.
 
 use std::collections::BTreeMap;
 
 use squall_checker::sorting::LightSort as _;
 
-/// A stretch that needs room for its text.
+/// A time interval that needs a minimum width, for example to fit its label.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Span {
-    /// Its first moment.
     pub(super) from_ns: u64,
-    /// Its last moment.
     pub(super) to_ns: u64,
-    /// Least width in pixels.
+    /// Minimum width in pixels.
     pub(super) width: f64,
 }
 
-/// Moments and their places.
+/// A mapping from times to x coordinates.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Axis {
     times_ns: Vec<u64>,
-    /// One per moment, in pixels, the first 0.
+    /// X coordinate of each entry in `times_ns`, starting at 0.
     places: Vec<f64>,
 }
 
-/// Least and largest step between two moments that somebody compares, in pixels: a box's edges can
-/// be told apart, and no pause fills the picture.
+/// Minimum and maximum step between two times of the witness: box edges stay distinguishable, and
+/// no pause fills the diagram.
 const STEP_PX: (f64, f64) = (26.0, 96.0);
-/// The same between moments of the context, where only the order counts.
+/// Minimum and maximum step next to a time of a context operation, where only order matters.
 const CONTEXT_STEP_PX: (f64, f64) = (9.0, 36.0);
 
-/// Places all `times_ns`; the value says whether the moment belongs to what is proved.
+/// Builds an axis for `times_ns`, whose values say whether each time belongs to the witness.
 ///
-/// The step between neighbours is 18 px and 22 px per decade above 0.1 ms, within bounds; then,
-/// from the narrowest span outward, a span that is too narrow widens its own steps evenly.
+/// The step between neighbours is 18 px plus 22 px per decade above 0.1 ms, within bounds. Then
+/// each span that is too narrow widens its steps evenly, starting with the span that has the fewest
+/// steps.
 pub(super) fn compress(times_ns: &BTreeMap<u64, bool>, spans: &[Span]) -> Axis {
     let times: Vec<(u64, bool)> =
         times_ns.iter().map(|(&time_ns, &is_proof)| (time_ns, is_proof)).collect();
@@ -73,13 +72,13 @@ fn step((from_ns, from_proof): (u64, bool), (to_ns, to_proof): (u64, bool)) -> f
     let width = 18.0 + 22.0 * (1.0 + tenths_ms).log10();
     let (width, (least, most)) =
         if from_proof && to_proof { (width, STEP_PX) } else { (width / 3.0, CONTEXT_STEP_PX) };
-    // Rounded here, so that the last bit of a platform's logarithm cannot add up.
+    // Round each step, so that platform differences in `log10` cannot accumulate.
     (width.clamp(least, most) * 10.0).round() / 10.0
 }
 
 impl Axis {
-    /// The place of a moment: exact for those that were asked for, in between for others, the
-    /// nearest end outside.
+    /// Returns the x coordinate of a time, interpolated between known times and clamped to the
+    /// axis.
     pub(super) fn x(&self, time_ns: u64) -> f64 {
         let after = self.times_ns.partition_point(|other_ns| *other_ns < time_ns);
         match (after.checked_sub(1), self.times_ns.get(after)) {
@@ -94,7 +93,7 @@ impl Axis {
         }
     }
 
-    /// The whole width, in pixels.
+    /// Returns the total width in pixels.
     pub(super) fn width(&self) -> f64 {
         self.places.last().copied().unwrap_or(0.0)
     }

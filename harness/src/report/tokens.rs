@@ -1,20 +1,21 @@
-//! The palette, light and dark, and the style sheets made of it.
+//! Defines the light and dark colour palette and expands the style sheet templates.
 //!
-//! A rule is written once with `$names`; [`css`] writes it with the light colours and again, for
-//! dark screens, with the dark ones. Colours stand in the rules themselves, not in variables,
-//! because viewers of SVG files other than browsers know none. The word *screen* keeps paper white.
+//! Rules refer to colours as `$name`. [`expand_css`] emits them once with the light colours and
+//! again, for dark screens, with the dark ones. It inlines the colours because SVG viewers other
+//! than browsers do not support CSS variables. The dark rules apply only to `screen`, so printouts
+//! stay light.
 
 use squall_nemeses::{FAULTS, Mechanism};
 
-/// A name, its light and its dark colour.
+/// Each colour's name, light value and dark value.
 const PALETTE: &[(&str, &str, &str)] = &[
-    // Longest first where one name begins another.
+    // A name must come before any other name that is its prefix.
     ("$ok-soft", "#e3eef8", "#12283d"),
     ("$ok", "#1668b0", "#63aef0"),
     ("$unknown-soft", "#fbeeda", "#33240d"),
     ("$unknown", "#9c5300", "#f0a23c"),
     ("$bad-soft", "#fbe6ee", "#3a1626"),
-    // What the zone, a tenth of bad, makes of a panel.
+    // The result of shading a panel with `$bad` at 10 % opacity.
     ("$plate", "#f7e7ed", "#2d232e"),
     ("$bad", "#b3124f", "#ff6a9b"),
     ("$ink-2", "#55606c", "#a9b3bf"),
@@ -34,7 +35,8 @@ const PALETTE: &[(&str, &str, &str)] = &[
     ("$link", "#2b5605", "#a4cf6c"),
 ];
 
-/// The colour of a kind of fault, by what it strikes; its name always stands beside it.
+/// Returns the palette colour for a fault kind, by its mechanism. The kind's name is always shown
+/// too.
 pub(super) fn fault_token(kind: &str) -> &'static str {
     match FAULTS.iter().find(|info| info.name == kind).map(|info| info.mechanism) {
         Some(Mechanism::Cuts) => "partition",
@@ -46,17 +48,17 @@ pub(super) fn fault_token(kind: &str) -> &'static str {
     }
 }
 
-/// What holds for the picture, on its own and within a page.
+/// Style rules for diagrams, both stand-alone and embedded in a page.
 pub(super) const PICTURE: &str = include_str!("assets/picture.css");
 
-/// What holds for the page around it.
+/// Style rules for the HTML pages.
 pub(super) const PAGE: &str = include_str!("assets/page.css");
 
-/// What holds for the time axis.
+/// Style rules for the time-axis chart.
 pub(super) const AXIS: &str = include_str!("assets/axis.css");
 
-/// A style sheet for both schemes. Lines that name a colour come again for dark screens; the others
-/// hold for both.
+/// Expands a template into a style sheet for both colour schemes. Lines that name a colour are
+/// repeated with the dark values.
 pub(super) fn css(template: &str) -> String {
     let colored: String = template
         .lines()
@@ -73,7 +75,7 @@ pub(super) fn css(template: &str) -> String {
 mod tests {
     use super::*;
 
-    /// Text and the grounds it stands on.
+    /// Each text colour and the backgrounds on which it appears.
     const TEXT_ON: &[(&str, &[&str])] = &[
         ("$ink", &["$panel", "$ground", "$sunk", "$ok-soft", "$unknown-soft", "$bad-soft"]),
         ("$ink-2", &["$panel", "$ground", "$sunk", "$ok-soft", "$unknown-soft"]),
@@ -90,7 +92,7 @@ mod tests {
         ("$link", &["$panel"]),
     ];
 
-    /// The light of the channel that begins at a place of `#rrggbb`.
+    /// Returns a function from a channel's offset in `#rrggbb` to its linear intensity.
     fn linear(color: &str) -> impl Fn(usize) -> f64 {
         move |place| {
             let part = f64::from(u8::from_str_radix(&color[place..place + 2], 16).unwrap()) / 255.0;
@@ -98,7 +100,7 @@ mod tests {
         }
     }
 
-    /// Relative luminance, WCAG 2.1.
+    /// Returns the relative luminance as defined by WCAG 2.1.
     fn luminance(color: &str) -> f64 {
         let channel = linear(color);
         0.2126 * channel(1) + 0.7152 * channel(3) + 0.0722 * channel(5)
@@ -120,8 +122,8 @@ mod tests {
         }
     }
 
-    /// What is left of red, green and blue for who lacks one kind of cones: Machado, Oliveira and
-    /// Fernandes 2009, severity 1.0.
+    /// RGB matrices that simulate colour blindness: Machado, Oliveira and Fernandes 2009, severity
+    /// 1.0.
     const BLIND: [(&str, [[f64; 3]; 3]); 3] = [
         (
             "protanopia",
@@ -149,7 +151,7 @@ mod tests {
         ),
     ];
 
-    /// CIE L*a*b* under D65 of a colour as such a person sees it.
+    /// Converts `color` to CIE L*a*b* (D65) after applying a colour blindness `matrix`.
     fn lab(color: &str, seen: &[[f64; 3]; 3]) -> [f64; 3] {
         let light = [1, 3, 5].map(linear(color));
         let dot = |row: &[f64; 3]| row.iter().zip(light).map(|(a, b)| a * b).sum::<f64>();

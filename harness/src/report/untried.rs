@@ -1,5 +1,5 @@
-//! What a green run of a cluster file has not tried, though the store may do it: a verdict holds for
-//! what was asked of the store, and no more.
+//! Finds the workloads and faults that a valid run of a cluster file did not test, although the
+//! store may support them. A verdict covers only what was tested.
 
 use std::path::Path;
 
@@ -11,23 +11,23 @@ use super::Report;
 use super::hints::pasted;
 use crate::plan::{MIXED, PLAN};
 
-/// Kinds of faults that every store meets some day, with their names for people. Any of the kinds in a
-/// row stands for it.
+/// Faults that every store eventually meets: a display name, and the fault kinds that each cover
+/// it.
 const FAULTS: [(&str, &[&str]); 3] = [
     ("partitions", &["partition"]),
     ("node crashes", &["kill"]),
     ("power failures", &["power", "torn"]),
 ];
 
-/// What was left out, and the command that adds it.
+/// The features that a run did not test, and a command that tests them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Untried {
-    /// `transactions, power failures`
+    /// Comma-separated names, such as `transactions, power failures`.
     pub(super) what: String,
     pub(super) command: String,
 }
 
-/// `None` if nothing is missing, or if the reader has other worries.
+/// Returns `None` if nothing is missing, or if this is not a valid run of a cluster file.
 pub(super) fn of(report: &Report) -> Option<Untried> {
     let header = report.header.as_ref().filter(|_| report.judgement.verdict == Verdict::Valid)?;
     let plan = header.extra.get(PLAN)?;
@@ -48,7 +48,7 @@ pub(super) fn of(report: &Report) -> Option<Untried> {
         list.as_array().is_some_and(|kinds| kinds.iter().any(|listed| listed == kind))
     };
     let mut kinds = Vec::new();
-    // Squall's own faults need a cluster that it starts.
+    // Built-in faults need a cluster that Squall starts itself.
     let is_elsewhere = settings["cluster"]["nodes"].is_array();
     if is_elsewhere {
         words.push("--live".to_owned());
@@ -68,7 +68,8 @@ pub(super) fn of(report: &Report) -> Option<Untried> {
     (!what.is_empty()).then(|| Untried { what: what.join(", "), command })
 }
 
-/// The cluster file, as the reader may type it. `squall.toml` is called by the name of its folder.
+/// Returns the cluster file's path as a shell argument. A `squall.toml` is named after its
+/// directory.
 fn file_of(settings: &Value) -> String {
     let folder = Path::new(settings["files"].as_str().unwrap_or_default());
     let name = settings["name"].as_str().unwrap_or_default();
@@ -89,7 +90,7 @@ mod tests {
     use super::super::tests::story::Story;
     use super::*;
 
-    /// What is said of a valid run with this plan.
+    /// Returns the untested features and the suggested command for a run with `plan`.
     fn said(plan: &Value, is_valid: bool) -> Option<(String, String)> {
         let mut story = Story::good();
         if !is_valid {

@@ -1,10 +1,10 @@
-//! How the report writes numbers, moments and other people's text.
+//! Formats numbers, times and untrusted text for reports, and wraps lines for the terminal.
 
 use std::sync::LazyLock;
 
 use squall_checker::escape::visible;
 
-/// A number with a thin gap between thousands: `41 203`.
+/// Formats a number with a space between thousands, such as `41 203`.
 pub fn count(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);
@@ -17,8 +17,7 @@ pub fn count(number: u64) -> String {
     text
 }
 
-/// The last words of kinds of faults that are no nouns of which there are many: two read-only disks
-/// are `2 read-only`.
+/// Final words of fault kind names that take no plural: two read-only disks are `2 read-only`.
 const NOT_COUNTED: &[&str] = &[
     "checksum",
     "corrupt",
@@ -41,7 +40,7 @@ const NOT_COUNTED: &[&str] = &[
     "torn",
 ];
 
-/// A number of faults of a kind: `9 partitions`, `2 lb-flushes`, `3 read-only`.
+/// Formats a count of faults of one kind: `9 partitions`, `2 lb-flushes`, `3 read-only`.
 pub fn of_kind(number: u64, kind: &str) -> String {
     let last = kind.rsplit('-').next().unwrap_or(kind);
     match NOT_COUNTED.contains(&last) {
@@ -50,7 +49,7 @@ pub fn of_kind(number: u64, kind: &str) -> String {
     }
 }
 
-/// A number with its noun: `1 fault`, `14 faults`, `2 histories`, `2 losses`.
+/// Formats a count with its noun, pluralised as needed: `1 fault`, `14 faults`, `2 histories`.
 pub fn plural(number: u64, noun: &str) -> String {
     format!("{} {}", count(number), inflect(number, noun))
 }
@@ -65,7 +64,8 @@ pub(crate) fn inflect(number: u64, noun: &str) -> String {
     }
 }
 
-/// Microseconds as milliseconds with three figures or so: `0.420`, `4.20`, `42.0`, `4 200`.
+/// Formats microseconds as milliseconds with about three significant digits: `0.420`, `42.0`,
+/// `4 200`.
 pub fn millis(time_us: u64) -> String {
     match time_us {
         0..1_000 => format!("{:.3}", time_us as f64 / 1_000.0),
@@ -75,24 +75,23 @@ pub fn millis(time_us: u64) -> String {
     }
 }
 
-/// Nanoseconds as seconds to the millisecond: `12.118`.
+/// Formats nanoseconds as seconds with three decimals, such as `12.118`.
 pub fn seconds(time_ns: u64) -> String {
     format!("{}.{:03}", time_ns / 1_000_000_000, time_ns / 1_000_000 % 1_000)
 }
 
-/// Seconds with one decimal: `12.7`.
+/// Formats milliseconds as seconds with one decimal, such as `12.7`.
 pub(super) fn tenths(time_ms: u64) -> String {
     format!("{}.{}", count(time_ms / 1_000), time_ms % 1_000 / 100)
 }
 
-/// A part of a whole in percent: `99.2 %`; `100 %` only if it is the whole, `0 %` only if it is
-/// nothing.
+/// Formats `part / whole` as a percentage such as `99.2 %`. It never rounds to `0 %` or `100 %`.
 pub fn percent(part: u64, whole: u64) -> String {
     match (part, whole) {
         (_, 0) => "-".into(),
         (0, _) => "0 %".into(),
         (part, whole) if part == whole => "100 %".into(),
-        // 1 of 8 059 is neither nothing nor ten times what it is, and 8 058 of 8 059 is not all.
+        // Use more digits near the extremes, so that 1 of 8 059 shows as neither 0 % nor 0.1 %.
         (part, whole) => {
             let share = part as f64 * 100.0 / whole as f64;
             match share.min(100.0 - share) {
@@ -123,22 +122,21 @@ pub(crate) fn confidence_interval((from, to): (f64, f64)) -> String {
     format!("95 % confidence interval: {:.0} to {:.0} %", from * 100.0, to * 100.0)
 }
 
-/// Text that came from a node, a file or a user, fit for a terminal: control characters are shown,
-/// not sent.
+/// Escapes control characters in text from a node, a file or a user, making it safe for a terminal.
 pub fn shown(text: &str) -> String {
     visible(text, usize::MAX)
 }
 
-/// Widest line that is written for a terminal, if nobody sets the variable of this name.
+/// Default line width, used unless the `COLUMNS` environment variable is set.
 pub(crate) const COLUMNS: usize = 80;
 
-/// The width that is asked for.
+/// The line width for wrapping: `$COLUMNS` if it is at least half the default.
 static WIDTH: LazyLock<usize> = LazyLock::new(|| {
     let asked = std::env::var("COLUMNS").ok().and_then(|columns| columns.parse().ok());
     asked.filter(|columns| *columns >= COLUMNS / 2).unwrap_or(COLUMNS)
 });
 
-/// How many characters a reader sees: styles take no room.
+/// Returns the number of visible characters in `text`, ignoring ANSI style sequences.
 fn width(text: &str) -> usize {
     let mut is_style = false;
     let is_seen = |letter: &char| {
@@ -149,16 +147,16 @@ fn width(text: &str) -> usize {
     text.chars().filter(is_seen).count()
 }
 
-/// Lines of a report, each broken where it is too wide, with its own indent.
+/// Wraps a report line that is too wide, preserving its indentation.
 pub(crate) fn broken(line: &str) -> String {
     let text = line.trim_start_matches(' ');
     let indent = &line[..line.len() - text.len()];
-    // What goes on is told from what is new.
+    // Indent continuation lines further, to distinguish them from new lines.
     wrapped(text, indent, &format!("{indent}  "))
 }
 
-/// A sentence on lines of at most [`COLUMNS`]: the first begins with `begin`, the others with
-/// `indent`. What stands between backticks is pasted, and stays whole.
+/// Wraps `text` to the line width ([`COLUMNS`] by default). The first line starts with `prefix` and
+/// the others with `indent`. Text in backticks is never split, so that it can be pasted.
 pub(crate) fn wrapped(text: &str, begin: &str, indent: &str) -> String {
     let mut lines = vec![begin.to_owned()];
     let mut line_width = width(begin);
@@ -170,7 +168,7 @@ pub(crate) fn wrapped(text: &str, begin: &str, indent: &str) -> String {
             is_quoted ^= letter == '`';
             letter == ' ' && !is_quoted
         });
-        // A backtick that nothing ends quotes nothing.
+        // An unmatched backtick does not start a quotation.
         let end = end.or_else(|| if is_quoted { rest.find(' ') } else { None });
         let (word, after) = end.map_or((rest, ""), |end| (&rest[..end], &rest[end + 1..]));
         rest = after;
@@ -189,7 +187,7 @@ pub(crate) fn wrapped(text: &str, begin: &str, indent: &str) -> String {
     lines.join("\n") + "\n"
 }
 
-/// At most `chars_max` characters of `text`, with `…` for the rest.
+/// Truncates `text` to at most `chars_max` characters, ending with `…` if anything was cut.
 pub fn shortened(text: &str, chars_max: usize) -> String {
     match text.char_indices().nth(chars_max) {
         None => text.to_owned(),

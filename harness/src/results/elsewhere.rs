@@ -1,26 +1,26 @@
-//! Histories where other tools leave them: Jepsen's `store`, and the report of etcd's robustness
-//! tests.
+//! Locates histories in other tools' output: Jepsen's `store` directory, and the report of etcd's
+//! robustness tests.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use squall_checker::sorting::LightSort as _;
 
-/// What Jepsen saves of a test, the best first: only `history.edn` has times.
+/// Jepsen's history files in order of preference. Only `history.edn` has timestamps.
 const OF_JEPSEN: [&str; 5] =
     ["history.edn", "history.edn.gz", "history.txt", "history.txt.gz", "jepsen.log"];
 
-/// What etcd's tests save of each client.
+/// The file in which etcd's robustness tests save each client's operations.
 const OF_ETCD: &str = "operations.json";
 
-/// And of each that watched.
+/// The file in which etcd's robustness tests save each client's watch events.
 const WATCHES_OF_ETCD: &str = "watch.json";
 
-/// How deep `store/TEST/TIME/history.edn` is.
+/// Search depth needed to reach `store/TEST/TIME/history.edn`.
 const DEPTH_MAX: usize = 3;
 
-/// The history in a folder: a file, or the folder itself if its [`parts`] are one history. Of
-/// several tests it is the latest.
+/// Finds the history in `dir`: a file, or `dir` itself if its [`history_files`] form one history.
+/// Among several tests, it picks the latest.
 pub(super) fn history_in(folder: &Path) -> Option<PathBuf> {
     if !clients_of(folder).is_empty() {
         return Some(folder.to_path_buf());
@@ -31,14 +31,14 @@ pub(super) fn history_in(folder: &Path) -> Option<PathBuf> {
     }
     let mut found = Vec::new();
     collect(folder, DEPTH_MAX, &mut found);
-    // The folder of a test is named by the time at which it began.
+    // A Jepsen test's directory is named after its start time.
     found
         .into_iter()
         .max_by_key(|path| path.parent().and_then(Path::file_name).map(ToOwned::to_owned))
 }
 
-/// The files that together are the history at `path`. A client of etcd's tests is judged with all
-/// others: what it read, they wrote.
+/// Returns the files that together form the history at `path`. One etcd client's file is checked
+/// with those of all other clients, because it reads their writes.
 pub fn parts(path: &Path) -> Vec<PathBuf> {
     let report = if path.is_dir() {
         Some(path)
@@ -53,14 +53,15 @@ pub fn parts(path: &Path) -> Vec<PathBuf> {
     if clients.is_empty() {
         return vec![path.to_path_buf()];
     }
-    // Who only watches has no operations. The operations tell the format, so they come first.
+    // Clients that only watch have no operations. Operations come first, as they identify the
+    // format.
     clients.extend(report.map(watches_of).unwrap_or_default());
     clients
 }
 
 fn collect(folder: &Path, depth: usize, found: &mut Vec<PathBuf>) {
     let files = OF_JEPSEN.iter().map(|name| folder.join(name));
-    // A test that was cut off leaves an empty file beside its log.
+    // An interrupted test leaves an empty history file beside its log.
     let is_history =
         |path: &PathBuf| fs::metadata(path).is_ok_and(|found| found.is_file() && found.len() > 0);
     if let Some(history) = files.into_iter().find(is_history) {
@@ -92,7 +93,7 @@ fn files_of_clients(report: &Path, name: &str) -> Vec<PathBuf> {
     clients.map(|client| client.join(name)).filter(|path| path.is_file()).collect()
 }
 
-/// The folders in a folder, by name.
+/// Returns the subdirectories of `dir`, sorted by name.
 fn folders_in(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let mut folders: Vec<PathBuf> =

@@ -1,4 +1,5 @@
-//! What can keep a results folder from being used, and whose fault it is.
+//! Defines the errors of a results directory, and classifies them as usage errors or machine
+//! failures.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,43 +8,43 @@ use thiserror::Error;
 
 use crate::exit::usage;
 
-/// What kept a run folder from being made, found or written.
+/// An error from creating, finding or writing a run directory.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum ResultsError {
-    /// The place exists but may not be written.
+    /// The path cannot be written, for example for lack of permission.
     #[error("cannot write `{path}`: {cause}", path = path.display())]
     NotWritable {
-        /// What was to be written.
+        /// The path that could not be written.
         path: PathBuf,
-        /// The system's answer.
+        /// The underlying I/O error.
         cause: io::Error,
     },
-    /// Neither a run folder nor a history file.
+    /// The path names neither a run directory nor a history file.
     #[error("{}", missing(path, out_dir))]
     NotFound {
-        /// What the user named.
+        /// The path as the user gave it.
         path: PathBuf,
-        /// Where else it was looked for.
+        /// The results directory, which was also searched.
         out_dir: PathBuf,
     },
-    /// A folder that holds no history.
+    /// The directory contains no history.
     #[error("`{path}` is not a run directory: it has no history.jsonl", path = path.display())]
     NotARun {
-        /// The folder.
+        /// The directory that was given.
         path: PathBuf,
     },
-    /// Anything else the file system may answer: disk full, an I/O error.
+    /// Any other file system error, such as a full disk.
     #[error("cannot write `{path}`: {cause}", path = path.display())]
     Io {
-        /// What was to be written or read.
+        /// The path that was being written or read.
         path: PathBuf,
-        /// The system's answer.
+        /// The underlying I/O error.
         cause: io::Error,
     },
 }
 
-/// What is not there: what was typed, or any run at all.
+/// Returns the message for a missing path, or for a missing `latest` run.
 fn missing(path: &Path, out_dir: &Path) -> String {
     match path == Path::new(super::LATEST) {
         true => format!("there is no `latest` run in `{}`", out_dir.display()),
@@ -55,8 +56,8 @@ impl ResultsError {
     pub(super) fn new(path: &Path, cause: io::Error) -> ResultsError {
         let path = path.to_path_buf();
         match cause.kind() {
-            // Missing, although its parents are made: /proc and its like. Already there: a file in
-            // the place of the folder.
+            // `NotFound` occurs in `/proc` and the like even though the parents exist.
+            // `AlreadyExists` means that a file has the directory's name.
             io::ErrorKind::PermissionDenied
             | io::ErrorKind::ReadOnlyFilesystem
             | io::ErrorKind::NotADirectory
@@ -68,13 +69,13 @@ impl ResultsError {
         }
     }
 
-    /// Whether the user named a place that cannot serve (exit 254) rather than the machine failing
-    /// underneath (exit 255).
+    /// Returns whether the user gave an unusable path (exit 254), as opposed to a machine failure
+    /// (exit 255).
     pub fn is_usage(&self) -> bool {
         !matches!(self, ResultsError::Io { .. })
     }
 
-    /// What the user can do about it, one line.
+    /// Returns one line of advice on how to fix the error.
     pub fn hint(&self) -> String {
         match self {
             ResultsError::NotWritable { .. } => {
@@ -103,7 +104,7 @@ impl ResultsError {
     }
 }
 
-/// A results error as the program's error: what the user can mend by typing is a usage error.
+/// Converts a [`ResultsError`] for reporting: as a usage error if different arguments can fix it.
 pub(crate) fn results_error(error: ResultsError) -> anyhow::Error {
     if error.is_usage() {
         usage(error.to_string(), error.hint())

@@ -1,14 +1,15 @@
-//! Which failures are taken for the same one: those that break the same rule in the same words,
-//! whatever the numbers, keys and nodes are.
+//! Groups duplicate failures. Two failures are the same if they violate the same rule with the same
+//! message, ignoring numbers, keys and node names.
 //!
-//! One bug breaks many rules: clients of registers, sets and transactions each see it in their way.
-//! Where nodes tell what they do, the rule that they broke first is the one that counts.
+//! One bug can violate many rules, because register, set and transaction clients each observe it
+//! differently. If the nodes write traces, the trace rule that was violated first defines the
+//! group.
 
 use std::borrow::Cow;
 
 use crate::results::left::{Finding, Left};
 
-/// The name of the group that a violation belongs to, and what it says; `None` if there is none.
+/// Returns the group name and message of a run's failure, or `None` if it has no violation.
 pub(crate) fn of(system: &str, left: &Left) -> Option<(String, String)> {
     let root = left.root()?;
     let Finding { rule, message, .. } = root;
@@ -17,12 +18,12 @@ pub(crate) fn of(system: &str, left: &Left) -> Option<(String, String)> {
     Some((name(system, rule, message), format!("{message}{seen}")))
 }
 
-/// The group of violations of a system that break this rule in such words.
+/// Returns the name of the group for violations of `rule` with this message.
 pub(crate) fn name(system: &str, rule: &str, message: &str) -> String {
     format!("{system}: {rule}: {}", shape(message))
 }
 
-/// What violations of transactions are called, in every release.
+/// Names of transaction anomalies, which are the same in every release.
 const ANOMALIES: [&str; 15] = [
     "lost update",
     "aborted read",
@@ -41,11 +42,11 @@ const ANOMALIES: [&str; 15] = [
     "no possible order",
 ];
 
-/// With which a program's own last words begin, wherever a sentence of ours quotes them.
+/// Prefixes of a program's own fatal error message, as quoted in a crash finding.
 const LAST_WORDS: [&str; 4] = ["panic: ", "fatal error: ", "Assertion ", "terminate called"];
 
-/// What stays of a group's name when a release says it in other words: the system, the rule, the
-/// shape of an anomaly, and the place of a crash.
+/// Returns the part of a group name that survives rewording between releases: the system, the rule,
+/// and the anomaly type or crash location.
 pub(crate) fn identity(group: &str) -> String {
     let mut parts = group.splitn(3, ": ");
     let (Some(system), Some(rule), Some(words)) = (parts.next(), parts.next(), parts.next()) else {
@@ -59,13 +60,13 @@ pub(crate) fn identity(group: &str) -> String {
     format!("{system}: {rule}{mark}")
 }
 
-/// Where a program ended, or what it said last, or the signal that ended it.
+/// Extracts a crash's source location, or else its fatal message, or else its signal name.
 fn place(words: &str) -> Option<&str> {
     let mut each = words.split([' ', ',', ';', '(', ')']);
     let is_place = |word: &&str| word.contains(['/', '.']) && word.contains(':');
     let place = each.clone().find(is_place).map(|word| word.trim_end_matches(':'));
     let said = || LAST_WORDS.iter().filter_map(|begin| words.find(begin)).min();
-    // Errors of Python have a name: `ValueError: …`.
+    // Python exceptions start with their type, as in `ValueError: …`.
     let raised = || {
         let name = each.clone().find(|it| it.ends_with("Error:") || it.ends_with("Exception:"))?;
         words.find(name)
@@ -75,13 +76,14 @@ fn place(words: &str) -> Option<&str> {
         .or_else(|| each.find(|word| word.len() > 3 && word.starts_with("SIG")))
 }
 
-/// The message without what differs from run to run.
+/// Replaces the numbers and quoted names in `message`, which differ between runs, with
+/// placeholders.
 pub(crate) fn shape(message: &str) -> String {
     let mut shape = String::new();
     let (mut is_quoted, mut is_option, mut is_place) = (false, false, false);
     for (at, char) in message.char_indices() {
         if at == 0 || message[..at].ends_with(' ') {
-            // Two failures at different lines of a program are not the same.
+            // Keep source locations, because crashes at different lines are different failures.
             let word = message[at..].split(' ').next().unwrap_or_default();
             is_place = word.contains('/') && word.contains(':');
         }
@@ -93,7 +95,8 @@ pub(crate) fn shape(message: &str) -> String {
             }
             '`' => {
                 is_quoted = !is_quoted;
-                // An option is the same in all runs, and tells what to do.
+                // Keep command-line options: they are the same in every run and tell the user what
+                // to do.
                 is_option = is_quoted && message[at + 1..].starts_with("--");
                 if is_quoted {
                     shape.push(if is_option { '`' } else { '…' });
@@ -102,7 +105,7 @@ pub(crate) fn shape(message: &str) -> String {
             _ if is_quoted && !is_option => {}
             '0'..='9' if shape.ends_with('#') => {}
             '0'..='9' => shape.push('#'),
-            // `0.635` is one number.
+            // Treat a decimal such as `0.635` as one number.
             '.' if shape.ends_with('#') => {}
             char => shape.push(char),
         }
@@ -115,7 +118,8 @@ pub(crate) fn shape(message: &str) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// One node and two nodes are the same in the name of a group. Units stay as they are.
+/// Returns the singular of a noun, so that counts do not split a group. Units such as `ms` are
+/// kept.
 fn singular(word: &str) -> Cow<'_, str> {
     let (noun, rest) =
         word.split_at(word.find(|char: char| !char.is_alphabetic()).unwrap_or(word.len()));

@@ -1,4 +1,4 @@
-//! What the user named: a run, by whichever of its names, or a history file.
+//! Resolves the user's input argument to a run directory or a history file.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,17 +6,17 @@ use std::path::{Path, PathBuf};
 use super::elsewhere::history_in;
 use super::{LATEST, ResultsError, RunFolder};
 
-/// What a user may hand to `squall check`.
+/// An input of `squall check`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
-    /// A whole run, with its traces.
+    /// A run directory, including the nodes' traces.
     Folder(RunFolder),
-    /// A history alone: nothing is written beside it, and no trace rule can be applied.
+    /// A lone history file. No results are written beside it, and trace rules cannot be checked.
     File(PathBuf),
 }
 
 impl Input {
-    /// The history to judge.
+    /// Returns the path of the history to check.
     pub fn history(&self) -> PathBuf {
         match self {
             Input::Folder(folder) => folder.history(),
@@ -24,7 +24,7 @@ impl Input {
         }
     }
 
-    /// The run folder, if it is one.
+    /// Returns the run directory, or `None` for a lone history file.
     pub fn folder(&self) -> Option<&RunFolder> {
         match self {
             Input::Folder(folder) => Some(folder),
@@ -33,11 +33,11 @@ impl Input {
     }
 }
 
-/// The name of standard input.
+/// The argument that stands for standard input.
 pub const STANDARD_INPUT: &str = "-";
 
-/// Finds what the user named: a path to a run folder, to a folder of another tool that holds a
-/// history, or to a history file; the name of a run in `out_dir`; `latest`; or `-`.
+/// Resolves `input`, which may be a run directory, another tool's output directory, a history file,
+/// the name of a run in `out_dir`, `latest` or `-`.
 ///
 /// # Errors
 /// [`ResultsError::NotFound`] and [`ResultsError::NotARun`].
@@ -46,8 +46,8 @@ pub fn open(named: &Path, out_dir: &Path) -> Result<Input, ResultsError> {
         return Ok(Input::File(named.to_path_buf()));
     }
     let in_out_dir = out_dir.join(named);
-    // `latest` first in the results folder: a file of that name in the working folder is not what
-    // anybody means.
+    // Look for `latest` in the results directory first: a file of that name in the working
+    // directory is unlikely to be meant.
     let candidates = if named == Path::new(LATEST) {
         [in_out_dir.as_path(), named]
     } else {
@@ -72,8 +72,8 @@ pub fn open(named: &Path, out_dir: &Path) -> Result<Input, ResultsError> {
     Ok(Input::Folder(folder))
 }
 
-/// The run behind a link `latest`, so that a run that starts meanwhile cannot move the ground; any
-/// other path as it is.
+/// Resolves a `latest` link, so that a run that starts meanwhile cannot change the input. Other
+/// paths are returned unchanged.
 fn resolve_latest(path: &Path) -> PathBuf {
     match (path.file_name(), fs::read_link(path)) {
         (Some(name), Ok(target)) if name == LATEST => path.with_file_name(target),

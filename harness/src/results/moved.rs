@@ -1,5 +1,5 @@
-//! Runs that are kept in another place than where they were made: the commands in their reports name
-//! the folder, and must work.
+//! Moves run directories and rewrites the paths in their reports, so that the suggested commands
+//! still work.
 
 use std::fs;
 use std::io;
@@ -9,10 +9,10 @@ use super::RunFolder;
 use crate::codec;
 
 impl RunFolder {
-    /// Moves the folder, and lets its reports name the new place.
+    /// Moves the directory to `to` and updates the paths in its reports.
     ///
     /// # Errors
-    /// If it cannot be moved.
+    /// If the rename fails.
     pub(crate) fn move_to(&self, to: &Path) -> io::Result<RunFolder> {
         let before = self.typed();
         fs::rename(&self.root, to)?;
@@ -21,7 +21,7 @@ impl RunFolder {
         Ok(moved)
     }
 
-    /// Lets the reports of a run, which was made at `before`, name the place where it is now.
+    /// Replaces `old_path` with the directory's current path in the run's reports.
     pub(crate) fn name_place(&self, before: &Path) {
         let (before, now) = (before.display().to_string(), self.typed().display().to_string());
         let texts = [

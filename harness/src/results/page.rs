@@ -1,19 +1,19 @@
-//! What a run folder holds for people to look at.
+//! Types that hold the rendered HTML, JSON and SVG files of a run.
 
-/// A report for people and the same for programs.
+/// The rendered report page and its machine-readable counterpart.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page {
-    /// `report.html`: one file that needs nothing else.
+    /// Contents of `report.html`, a self-contained page.
     pub html: String,
-    /// `report.json`.
+    /// Contents of `report.json`.
     pub json: String,
 }
 
-/// The two files.
+/// A rendered diagram, as an SVG file and as an HTML page.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Picture {
-    /// `witness.svg`: the picture with its own style.
+    /// A stand-alone SVG file, such as `witness.svg`.
     pub svg: String,
-    /// `witness.html`: the same within a page that needs nothing else.
+    /// A self-contained page that embeds the diagram, such as `witness.html`.
     pub html: String,
 }

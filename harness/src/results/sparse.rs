@@ -1,7 +1,7 @@
-//! Gives back the disk space of files that hold nothing there.
+//! Frees disk space by punching holes where files contain only zeros.
 //!
-//! Stores allocate their logs in advance, etcd 64 MB a file: after a run that is most of what its
-//! folder takes. What the files say does not change.
+//! Stores preallocate their logs (etcd uses 64 MB per file), which makes up most of a run
+//! directory's size. File contents do not change.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -11,17 +11,18 @@ use std::path::Path;
 use rustix::fs::{FallocateFlags, SeekFrom, fallocate, seek};
 use rustix::io::Errno;
 
-/// Below, a file is not worth a look.
+/// Files that occupy less than this are skipped.
 const FILE_BYTES_MIN: u64 = 1 << 20;
-/// Zeros are found in pieces of this size, a multiple of every file system's block.
+/// Size of the chunks that are scanned for zeros; a multiple of any file system's block size.
 const PIECE: u64 = 1 << 16;
-/// Bytes of a block in [`MetadataExt::blocks`].
+/// Size of the unit of [`MetadataExt::blocks`].
 const COUNTED_BLOCK: u64 = 512;
 
-/// Makes holes where the large files below a folder have zeros.
+/// Punches holes in the zero-filled ranges of all large files under `dir`.
 ///
 /// # Errors
-/// If a file cannot be read, or its file system has no holes; others may be done by then.
+/// If a file cannot be read or its file system does not support holes. Earlier files stay
+/// processed.
 pub(super) fn make_holes(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
@@ -39,7 +40,7 @@ pub(super) fn make_holes(folder: &Path) -> io::Result<()> {
 fn make_holes_in(file: &File, length: u64) -> io::Result<()> {
     let mut at = 0;
     while at < length {
-        // What is allocated and was never written counts as a hole here, and takes space.
+        // `SEEK_DATA` skips preallocated but unwritten ranges as holes, although they occupy space.
         let written = match seek(file, SeekFrom::Data(at)) {
             Ok(written) => written.min(length),
             Err(Errno::NXIO) => length,
@@ -89,7 +90,7 @@ mod tests {
         let path = folder.path().join("data/wal/0.wal");
         let file = File::create_new(&path).unwrap();
         match fallocate(&file, FallocateFlags::empty(), 0, LENGTH) {
-            // Then nothing can be allocated in advance either.
+            // This file system cannot preallocate, so there is nothing to test.
             Err(Errno::OPNOTSUPP) => return,
             allocated => allocated.unwrap(),
         }

@@ -1,4 +1,4 @@
-//! The files of a run that follow from its history, each replaced whole.
+//! Writes the files that are derived from a run's history, replacing each one atomically.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
@@ -10,31 +10,30 @@ use squall_checker::history::binary::write_binary;
 use super::{ResultsError, RunFolder};
 use crate::results::{Page, Picture};
 
-/// Bytes of a binary history written at once.
+/// Buffer size for writing the binary history.
 const WRITE_BYTES: usize = 1 << 20;
 
-/// The texts that follow from a history, as [`crate::report`] renders them.
+/// The contents of the check result files, as [`crate::report`] renders them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JudgementFiles {
-    /// `verdict.json`.
+    /// Contents of `verdict.json`.
     pub verdict: String,
-    /// `report.txt`.
+    /// Contents of `report.txt`.
     pub report: String,
-    /// `witness.txt` and `witness.jsonl`.
+    /// Contents of `witness.txt` and `witness.jsonl`, if there is a counterexample.
     pub witness: Option<(String, String)>,
-    /// `witness.svg` and `witness.html`.
+    /// Contents of `witness.svg` and `witness.html`, if there is a counterexample diagram.
     pub picture: Option<Picture>,
-    /// `spacetime.svg` and `spacetime.html`.
+    /// Contents of `spacetime.svg` and `spacetime.html`, if a trace rule is violated.
     pub spacetime: Option<Picture>,
 }
 
 impl RunFolder {
-    /// Writes what the judge found and removes what an earlier judgement left. Each file is
-    /// replaced whole, never seen half.
+    /// Writes the check result files atomically, and removes stale ones from an earlier check.
     ///
     /// # Errors
-    /// [`ResultsError::NotWritable`] for a folder that may only be read: `squall check` then prints
-    /// and goes on.
+    /// [`ResultsError::NotWritable`] for a read-only directory; `squall check` reports it and
+    /// continues.
     pub fn write_judgement(&self, files: &JudgementFiles) -> Result<(), ResultsError> {
         match &files.witness {
             Some((text, history)) => {
@@ -49,23 +48,23 @@ impl RunFolder {
         keep_picture(&self.witness_picture(), &self.witness_page(), files.picture.as_ref())?;
         keep_picture(&self.spacetime_picture(), &self.spacetime_page(), files.spacetime.as_ref())?;
         replace(&self.report(), &files.report)?;
-        // Last: who sees a verdict finds the proof beside it.
+        // Write the verdict last, so that a reader who sees it also finds the witness.
         replace(&self.verdict(), &files.verdict)
     }
 
-    /// Writes the page of the report, and its twin for programs.
+    /// Writes `report.html` and `report.json`.
     ///
     /// # Errors
-    /// As [`RunFolder::write_judgement`].
+    /// As for [`RunDirectory::write_check_result`].
     pub fn write_page(&self, page: &Page) -> Result<(), ResultsError> {
         replace(&self.report_data(), &page.json)?;
         replace(&self.report_page(), &page.html)
     }
 
-    /// Writes the history as bytes, whole or not at all.
+    /// Writes the binary form of the history atomically.
     ///
     /// # Errors
-    /// As [`RunFolder::write_judgement`].
+    /// As for [`RunDirectory::write_check_result`].
     pub fn write_binary_history(&self, history: &History) -> Result<(), ResultsError> {
         replace_by(&self.binary_history(), |file| {
             let mut out = BufWriter::with_capacity(WRITE_BYTES, file);
@@ -75,7 +74,7 @@ impl RunFolder {
     }
 }
 
-/// Writes a picture and its page, or removes those of an earlier judgement.
+/// Writes a diagram's two files, or removes stale ones if there is no diagram.
 fn keep_picture(svg: &Path, html: &Path, picture: Option<&Picture>) -> Result<(), ResultsError> {
     match picture {
         Some(picture) => {
@@ -93,12 +92,12 @@ pub(super) fn replace(path: &Path, text: &str) -> Result<(), ResultsError> {
     replace_by(path, |mut file| file.write_all(text.as_bytes()))
 }
 
-/// A reader sees the old file or the new one, never half of one.
+/// Writes a temporary file and renames it to `path`, so that readers never see a partial file.
 fn replace_by(path: &Path, write: impl FnOnce(File) -> io::Result<()>) -> Result<(), ResultsError> {
     let beside = path.with_extension("new");
     let written = File::create(&beside).and_then(write).and_then(|()| fs::rename(&beside, path));
     written.map_err(|cause| {
-        // Best effort: the error that matters is the one above.
+        // Best effort: only the original error matters.
         let _ = fs::remove_file(&beside);
         ResultsError::new(path, cause)
     })

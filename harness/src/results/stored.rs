@@ -1,6 +1,7 @@
-//! Small JSON files of a run folder: each says its format and the build that wrote it.
+//! Reads and writes the small JSON files of a run directory. Each records its format version and
+//! the build that wrote it.
 //!
-//! Files of releases before 0.2 say neither, and are read as format 1.
+//! Files from releases before 0.2 record neither, and are read as format 1.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -11,12 +12,13 @@ use serde_json::{Map, Value};
 
 use crate::codec;
 
-/// The newest format of these files.
+/// The current format version of these files.
 const FORMAT: u64 = 1;
-/// The field that names the build.
+/// Name of the field that holds the build id.
 const BUILD: &str = "build";
 
-/// The fields of such a file; `name` is the one that holds its format, as `squall_program`.
+/// Returns the JSON fields of `value`, plus the build id and the format version. The version goes
+/// in `version_field`, such as `squall_program`.
 pub(crate) fn fields<T: Serialize>(name: &str, value: &T) -> Map<String, Value> {
     let mut fields = Map::new();
     fields.insert(name.into(), FORMAT.into());
@@ -28,27 +30,27 @@ pub(crate) fn fields<T: Serialize>(name: &str, value: &T) -> Map<String, Value> 
     fields
 }
 
-/// Writes such a file.
+/// Writes `value` as pretty-printed, versioned JSON.
 ///
 /// # Errors
-/// As the file system says.
+/// If the file cannot be written.
 pub(crate) fn write<T: Serialize>(path: &Path, name: &str, value: &T) -> io::Result<()> {
     let text = codec::pretty(&fields(name, value));
     std::fs::write(path, text + "\n")
 }
 
-/// Writes such a file on one line, where nobody reads it but programs.
+/// Writes `value` as versioned JSON on one line, for files that only programs read.
 ///
 /// # Errors
-/// As the file system says.
+/// If the file cannot be written.
 pub(crate) fn write_short<T: Serialize>(path: &Path, name: &str, value: &T) -> io::Result<()> {
     std::fs::write(path, codec::json(&fields(name, value)) + "\n")
 }
 
-/// Reads such a file; `None` if it is missing.
+/// Reads a versioned JSON file, or returns `None` if it does not exist.
 ///
 /// # Errors
-/// If it cannot be read, or a later release wrote it in another format.
+/// If the file cannot be read or has a different format version.
 pub(crate) fn read<T: DeserializeOwned>(path: &Path, name: &str) -> io::Result<Option<T>> {
     let text = match codec::read_file(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),

@@ -1,4 +1,4 @@
-//! Run folders are made once, found by every name, and written whole.
+//! Tests of creating, naming, opening and updating run directories.
 
 use super::*;
 use crate::results::Picture;

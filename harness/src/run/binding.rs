@@ -1,4 +1,4 @@
-//! A client with a connection to the node that [`NodeChoice`] names.
+//! Wraps a store client so that each attempt goes to the node that [`NodeChoice`] selects.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,25 +10,25 @@ use crate::client::{Goal, NodeChoice};
 use crate::run::faults::activity::Activity;
 use crate::systems::{Member, System};
 
-/// What histories call whoever is behind the balancer: nobody knows which node it is.
+/// Node name recorded for operations sent through the load balancer, whose real node is unknown.
 pub(super) const BALANCER: &str = "lb";
 
-/// A client with a node for every operation, chosen as [`Bind`](crate::plan::Bind) says.
+/// A client that selects a node for every operation according to [`Bind`](crate::plan::Bind).
 pub(super) struct BoundClient {
     system: Arc<dyn System>,
-    /// Those it goes to by itself first; behind them who joined, to whom it goes when it is told
-    /// to.
+    /// The initial members, then the nodes that joined later, which the client uses only when
+    /// redirected.
     nodes: Arc<[Member]>,
     number: u32,
     activity: Arc<Activity>,
     choice: NodeChoice,
     current: Box<dyn StoreClient>,
-    /// The current operation, and when its first attempt began.
+    /// Stamp of the current operation, and the start time of its first attempt.
     operation: (Stamp, Instant),
 }
 
 impl BoundClient {
-    /// Client number `number`. The members come first of the nodes.
+    /// Creates the client with index `number`. `nodes` must list the initial members first.
     pub(super) fn new(
         system: Arc<dyn System>,
         nodes: Arc<[Member]>,
@@ -40,7 +40,7 @@ impl BoundClient {
         BoundClient { system, nodes, number, activity, choice, current, operation }
     }
 
-    /// Goes where the next attempt is to be made.
+    /// Reconnects to the node for the next attempt, if it differs from the current one.
     async fn move_on(&mut self) {
         let place_of = |name: &str| self.nodes.iter().position(|member| member.id == name);
         let next = match self.choice.next(place_of) {
@@ -50,7 +50,7 @@ impl BoundClient {
                 find_leader(&*self.system, &self.nodes).await.unwrap_or(place)
             }
         };
-        // Behind a balancer the next node is whoever the next connection gets.
+        // Behind a load balancer, reconnect anyway: a new connection may reach a different node.
         if next != self.choice.at() || self.nodes[next].id == BALANCER {
             self.choice.go_to(next);
             let name = format!("c{}", self.number);
@@ -68,7 +68,7 @@ async fn find_leader(system: &dyn System, members: &[Member]) -> Option<usize> {
     None
 }
 
-/// Whether the checker counts a request as a write. Taking an element out of a queue is a read.
+/// Returns whether the checker counts `request` as a write. A dequeue counts as a read.
 fn is_write(request: &Request) -> bool {
     let takes_out = |step: &Micro| matches!(step, Micro::Dequeue { .. } | Micro::Drain { .. });
     match request {

@@ -1,10 +1,9 @@
-//! The thread that all clients share, with a runtime of its own.
+//! Runs all clients on one dedicated thread with its own async runtime.
 //!
-//! A recorded interval ends when its client runs again after the reply came in. On a shared runtime
-//! that waits for whatever the nemesis, the logs or a probe are doing there; and with two workers,
-//! one wakes the other first. One thread is enough: it records more than a million operations per
-//! second (`harness/benches/recorder.rs`), and no store under test answers a tenth of that on one
-//! machine.
+//! An operation's completion is timestamped when its client is next polled after the reply. On a
+//! shared runtime, that would wait for the nemesis, log copying or probes, and with two workers one
+//! must first wake the other. One thread is enough: it records over a million operations per second
+//! (`harness/benches/recorder.rs`), ten times what any store under test serves on one machine.
 
 use std::future::Future;
 use std::io;
@@ -15,10 +14,10 @@ use tokio::task::JoinHandle;
 
 use crate::tasks::Work;
 
-/// Runs clients until it is dropped; what still runs then is cancelled.
+/// A thread that runs client tasks. Dropping it cancels the tasks that are still running.
 ///
-/// Sockets belong to the network namespace of the thread that makes them, and a thread to the
-/// namespace of the one that started it: start it from within the clients' namespace.
+/// Start it from within the clients' network namespace: a thread inherits its parent's namespace,
+/// and sockets belong to the namespace of the thread that creates them.
 pub struct ClientThread {
     clients: Handle,
     end: Option<oneshot::Sender<()>>,
@@ -26,22 +25,22 @@ pub struct ClientThread {
 }
 
 impl ClientThread {
-    /// Starts the thread.
+    /// Starts the thread and its runtime.
     ///
     /// # Errors
-    /// If the system gives no more threads or descriptors.
+    /// If the system has run out of threads or file descriptors.
     pub fn start() -> io::Result<ClientThread> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let clients = runtime.handle().clone();
         let (end, ended) = oneshot::channel::<()>();
         let thread = std::thread::Builder::new().name("clients".into()).spawn(move || {
-            // Ends when it is told to, and when there is nobody left who could.
+            // Runs until the sender is dropped.
             let _ = runtime.block_on(ended);
         })?;
         Ok(ClientThread { clients, end: Some(end), thread: Some(thread) })
     }
 
-    /// Runs `client` there; its handle can be awaited from any runtime.
+    /// Spawns `client` on this thread. The handle can be awaited from any runtime.
     pub fn spawn<T: Send + 'static>(
         &self,
         client: impl Future<Output = T> + Send + 'static,
@@ -55,7 +54,7 @@ impl Drop for ClientThread {
     fn drop(&mut self) {
         drop(self.end.take());
         if let Some(thread) = self.thread.take() {
-            // A client that panicked has told so to whoever awaits its handle.
+            // A client's panic has already been reported through its own join handle.
             let _ = thread.join();
         }
     }

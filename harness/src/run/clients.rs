@@ -1,5 +1,6 @@
-//! The loop that drives one client: asks its generator, prepares, records, performs, records. What
-//! follows from an outcome is decided by the [`client`](crate::client).
+//! Drives one client: takes a request from the generator, prepares it, records the invocation,
+//! performs it and records the completion. The [`client`](crate::client) module decides how to
+//! react to each outcome.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,32 +13,32 @@ pub use crate::client::{BackOff, ClientReport, Seat, settle};
 use crate::client::{Course, Next};
 use crate::run::record::{RecorderGone, RecorderHandle};
 
-/// Deadlines of one operation after which it is not tried again.
+/// An operation is not retried once this many operation timeouts have passed.
 const PATIENCE_DEADLINES: u64 = 3;
 
-/// What all clients of a run have in common.
+/// Settings shared by all clients of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// How long preparing and performing an operation may each take.
+    /// Timeout for preparing an operation, and separately for performing it.
     pub operation_timeout: Duration,
-    /// Decides the pauses after misses and before asking again.
+    /// Seed for the random back-off delays.
     pub seed: u64,
-    /// What is done about an operation that did not succeed.
+    /// The retry policy for operations that did not succeed.
     pub retry: Retry,
 }
 
-/// One client with everything it needs to have its operations recorded.
+/// Executes one client's operations and records them in the history.
 pub struct Driver {
     client: Box<dyn StoreClient>,
     history: RecorderHandle,
     operation_timeout: Duration,
     course: Course,
-    /// The node it last talked to, shared by the lines that name it.
+    /// Name of the node last contacted, shared by the history lines that mention it.
     node: Arc<str>,
 }
 
 impl Driver {
-    /// A client at its seat.
+    /// Creates a driver that records the operations of `client` in `history`.
     pub fn new(
         client: Box<dyn StoreClient>,
         history: RecorderHandle,
@@ -50,22 +51,21 @@ impl Driver {
         Driver { client, history, operation_timeout: settings.operation_timeout, course, node }
     }
 
-    /// Does one operation and records it. Takes at most two deadlines for each attempt and then
-    /// returns.
+    /// Performs and records one operation. Each attempt takes at most two operation timeouts.
     ///
     /// # Errors
-    /// If nothing is recorded any more; the operation was not sent.
+    /// If the recorder has stopped, in which case the operation was not sent.
     pub async fn attempt(&mut self, request: &Request) -> Result<Outcome, RecorderGone> {
         let prepared = self.prepare(request).await;
         self.carry_out(request, prepared).await
     }
 
-    /// What the client did so far.
+    /// Returns the client's counters so far.
     pub fn report(&self) -> &ClientReport {
         self.course.report()
     }
 
-    /// Prepares the first attempt at an operation.
+    /// Starts a new operation and prepares its first attempt.
     async fn prepare(&mut self, request: &Request) -> Result<(), ErrorNote> {
         self.course.begin();
         self.prepare_attempt(request).await
@@ -121,7 +121,7 @@ impl Driver {
         }
     }
 
-    /// One attempt, what micro-operations saw, and when the reply was read.
+    /// Performs one attempt. Returns its outcome with any values read, and the completion time.
     async fn perform(
         &mut self,
         request: &Request,
@@ -144,17 +144,18 @@ impl Driver {
     }
 }
 
-/// How long an operation is tried: long enough for a node that is gone to be given up and its
-/// successor to be found.
+/// Returns how long an operation is retried: long enough to give up on a dead node and find its
+/// successor.
 pub(crate) fn patience_ns(operation_timeout: Duration) -> u64 {
     u64::try_from(operation_timeout.as_nanos())
         .unwrap_or(u64::MAX)
         .saturating_mul(PATIENCE_DEADLINES)
 }
 
-/// Drives one client until it has nothing left to ask, `stop` turns true (or its sender is gone), or
-/// nothing is recorded any more. An operation in flight keeps its deadline; anything else ends at
-/// once. `load_began_ns` is the moment, on the run's clock, from which its stream counts.
+/// Drives one client until its requests run out, `stop` turns true or is closed, or the recorder
+/// stops. An operation in flight runs until its timeout; any other wait ends at once.
+///
+/// Request times are relative to `load_began_ns` on the run's clock.
 pub async fn drive(
     mut driver: Driver,
     mut requests: Box<dyn Requests>,
@@ -191,12 +192,11 @@ pub async fn drive(
     driver.course.report().clone()
 }
 
-/// Whether the load is to end. With its sender gone nobody could ever say so.
+/// Returns whether the load must stop. A dropped sender counts, as it could never signal a stop.
 fn is_stopped(stop: &watch::Receiver<bool>) -> bool {
     *stop.borrow() || stop.has_changed().is_err()
 }
 
-/// Returns when the load is to end.
 async fn stopped(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }

@@ -1,5 +1,5 @@
-//! The self-test of clock faults: who reads the time past the redirect is found out before the load
-//! begins, and the history says so.
+//! Self-test for clock faults. Before the load starts, it detects nodes that bypass the clock
+//! redirect when they read the time, and records the result in the history.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,11 +12,11 @@ use crate::run::record::RecorderHandle;
 use crate::systems::Member;
 use crate::tasks;
 
-/// How long each node's system calls are watched while it is asked for its status: dozens of
-/// answers, and heartbeats of its own.
+/// How long each node's system calls are traced: enough for dozens of status replies and some
+/// heartbeats.
 const WINDOW: Duration = Duration::from_millis(100);
 
-/// Watches all nodes at once, if their clocks can be moved, and records what was seen.
+/// Tests all nodes concurrently, if the run has adjustable clocks, and records the findings.
 pub(super) async fn watch(cluster: &Arc<Cluster>, history: &RecorderHandle) {
     let watches: Vec<_> = cluster
         .members()
@@ -38,7 +38,7 @@ async fn watch_node(cluster: Arc<Cluster>, member: Member) -> Option<Finding> {
     let counted = loop {
         tokio::select! {
             counted = &mut counting => break counted,
-            // Whatever it says: it is asked so that it reads its clock.
+            // The response is irrelevant: the request only makes the node read its clock.
             _ = cluster.system().status(&member) => {}
         }
     };

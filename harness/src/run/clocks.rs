@@ -1,8 +1,8 @@
-//! The clocks of a run's nodes: a page for each, and where its monotonic clock begins. Made only
-//! for a run that has a clock fault.
+//! Manages the nodes' adjustable clocks: a shared memory page and a monotonic clock offset for each
+//! node. They exist only in runs with a clock fault.
 //!
-//! A page lies on the sandbox's own temporary file system, so it goes with the sandbox; a node that
-//! is killed and started again finds its clock as it was.
+//! The pages are on the sandbox's temporary file system, so they disappear with the sandbox, and a
+//! restarted node finds its clock unchanged.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,28 +15,28 @@ use squall_nemeses::clock::{Page, Past, Set, Skew, Slot};
 use crate::plan::monotonic_offsets_s;
 use crate::sandbox::place::NodeClock;
 
-/// Where the pages lie inside the sandbox.
+/// Directory of the clock pages inside the sandbox.
 const FOLDER: &str = "/run/squall/clock";
 
-/// Whether the kernel has time namespaces (Linux 5.6, and a choice of whoever built it). Without
-/// them all monotonic clocks begin alike.
+/// Returns whether the kernel has time namespaces (Linux 5.6, if configured). Without them, all
+/// monotonic clocks have the same offset.
 fn has_time_namespaces() -> bool {
     Path::new("/proc/self/ns/time").exists()
 }
 
-/// The clocks of all nodes.
+/// The adjustable clocks of all nodes.
 pub struct Clocks {
     pages: Mutex<LiteMap<String, Page>>,
     monotonic_offset_s: BTreeMap<String, u64>,
-    /// What each node's watch saw.
+    /// Each node's clock reads that bypassed the redirect during the self-test.
     past: Mutex<LiteMap<String, Past>>,
 }
 
 impl Clocks {
-    /// A clock that is right for every node, and drawn beginnings of monotonic clocks.
+    /// Creates an unskewed clock for every node, with a monotonic offset derived from `seed`.
     ///
     /// # Errors
-    /// If clocks cannot be redirected on this machine, or a page cannot be made.
+    /// If clocks cannot be redirected on this machine, or a page cannot be created.
     pub fn create(nodes: &[String], seed: u64) -> Result<Clocks> {
         squall_nemeses::clock::supported()?;
         let folder = Path::new(FOLDER);
@@ -56,42 +56,42 @@ impl Clocks {
         })
     }
 
-    /// What a node is to be started with.
+    /// Returns the clock settings with which to launch `node`.
     pub fn of_node(&self, node: &str) -> NodeClock {
         NodeClock { page: self.path(node), monotonic_offset_s: self.monotonic_offset_s(node) }
     }
 
-    /// By how much a node's monotonic clock is ahead of the host's, in seconds.
+    /// Returns how far the node's monotonic clock is ahead of the host's.
     pub fn monotonic_offset_s(&self, node: &str) -> u64 {
         self.monotonic_offset_s[node]
     }
 
-    /// The node's page.
+    /// Returns the path of the node's clock page.
     pub fn path(&self, node: &str) -> PathBuf {
         self.pages().get(node).expect("every node has a page").path().to_owned()
     }
 
-    /// Sets a node's clock, whether it runs or not.
+    /// Applies `skew` to a node's clock, whether or not the node is running.
     ///
     /// # Errors
-    /// If its page cannot be written.
+    /// If the node's clock page cannot be written.
     pub fn set(&self, node: &str, skew: &Skew) -> Result<Set> {
         let mut pages = self.pages();
         let page = pages.get_mut(node).context("a fault targets a node that does not exist")?;
         Ok(page.set(skew)?)
     }
 
-    /// The course of a node's clock, now.
+    /// Returns the current parameters of a node's clock from its page.
     pub fn slot(&self, node: &str) -> Slot {
         self.pages().get(node).expect("every node has a page").slot()
     }
 
-    /// Takes note of what a watch saw.
+    /// Stores the self-test's count of a node's clock reads that bypassed the redirect.
     pub fn watched(&self, node: &str, past: Past) {
         self.past.lock().expect("no holder of this lock panics").insert(node.to_owned(), past);
     }
 
-    /// Whether a node was seen to read the time past the redirect, or to run without it.
+    /// Returns whether the node was seen to bypass the clock redirect, or to run without it.
     pub fn is_passed_by(&self, node: &str) -> bool {
         let past = self.past.lock().expect("no holder of this lock panics");
         past.get(node).is_some_and(|past| !past.is_none())

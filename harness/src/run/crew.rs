@@ -1,4 +1,5 @@
-//! What every run has, whoever started its cluster: the clients, their work, and the record.
+//! Runs the clients of a run: workload setup, the load and the final reads. It works the same
+//! whether or not Squall started the cluster.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -31,7 +32,7 @@ use crate::run::record::{RecorderHandle, RunClock};
 use crate::systems::{ClientWork, Member, System};
 use crate::tasks;
 
-/// A run without its cluster.
+/// The clients of a run, with the plan, workload and recorder that they share.
 pub(super) struct Crew {
     pub(super) plan: Plan,
     pub(super) workload: OpenWorkload,
@@ -40,13 +41,13 @@ pub(super) struct Crew {
     pub(super) clock: RunClock,
     pub(super) switch: StopSwitch,
     pub(super) stall: StallMeter,
-    /// How far the final reads are.
+    /// Progress of the final reads.
     pub(super) read_count: Arc<ReadCount>,
-    /// The workloads, of several, whose trial failed.
+    /// Indices of the parts of a mixed workload that were skipped because their setup failed.
     pub(super) left_out: OnceLock<BTreeSet<u32>>,
 }
 
-/// The clients, while they work.
+/// Handle to the client tasks while they generate load.
 pub(super) struct Load {
     pub(super) began: Instant,
     stop: watch::Sender<bool>,
@@ -54,14 +55,14 @@ pub(super) struct Load {
 }
 
 impl Load {
-    /// Lets each client end after the operation that it is at.
+    /// Tells each client to stop after its current operation.
     pub(super) fn stop(&self) {
         let _ = self.stop.send(true);
     }
 }
 
 impl Crew {
-    /// Waits for `work`, unless the run is to stop before.
+    /// Awaits `work`, or returns the reason for stopping if the run is stopped first.
     pub(super) async fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Result<T, Stop> {
         tokio::select! {
             biased;
@@ -76,7 +77,7 @@ impl Crew {
         self.history.finding(Finding::Phase { name: name.into() });
     }
 
-    /// Lets the system prepare for this many clients.
+    /// Prepares the system for the workload and the given number of clients.
     pub(super) async fn begin(
         &self,
         (system, members): (&Arc<dyn System>, &[Member]),
@@ -94,16 +95,17 @@ impl Crew {
             (Arc::clone(system), members.to_vec(), work(parts[0], clients.min(parts[0].clients())));
         let begun = self.clients.spawn(async move { own.begin(&all, &first).await });
         begun.await.unwrap_or_else(|panic| Err(panic.into()))?;
-        // Whoever only looks at clients has no use for the others.
+        // The client self-test runs without load and does not need the other workloads.
         if clients > 0 {
             let others = parts[1..].iter().map(|part| (part.name(), work(part, part.clients())));
             let left_out = self.try_others((system, members), others.collect()).await;
-            let _ = self.left_out.set(left_out); // A run begins once.
+            let _ = self.left_out.set(left_out); // Setup happens only once per run.
         }
         Ok(())
     }
 
-    /// Tries all workloads but the first side by side, and leaves out those that fail.
+    /// Sets up the further parts of a mixed workload concurrently. Returns the indices of those
+    /// that fail.
     async fn try_others(
         &self,
         (system, members): (&Arc<dyn System>, &[Member]),
@@ -126,13 +128,13 @@ impl Crew {
         left_out
     }
 
-    /// Whether the workload of a client was left out.
+    /// Returns whether the workload of `client` was skipped.
     fn is_left_out(&self, client: u32) -> bool {
         let part = self.workload.part_of(client);
         self.left_out.get().is_some_and(|left_out| left_out.contains(&part))
     }
 
-    /// Starts the clients. Each chooses its node by itself, at first among `n_members`.
+    /// Starts the clients. Each selects its own node, initially among the first `n_members`.
     pub(super) fn start_load(
         &self,
         (system, nodes): (&Arc<dyn System>, &Arc<[Member]>),
@@ -163,7 +165,7 @@ impl Crew {
         Load { began: Instant::now(), stop, clients }
     }
 
-    /// Waits for the clients to end their last operations; returns the keys they wrote.
+    /// Waits for the clients to finish their last operations, and returns the keys that they wrote.
     pub(super) async fn end_load(&self, load: Load) -> BTreeSet<Arc<str>> {
         let mut all = ClientReport::default();
         for client in load.clients {
@@ -178,7 +180,7 @@ impl Crew {
         all.written
     }
 
-    /// Reads everything once more at these nodes, each key for at most `bound`.
+    /// Performs the final reads of every workload on the `live` nodes, within about `timeout`.
     pub(super) async fn final_reads(
         &self,
         (system, live): (&Arc<dyn System>, Vec<Member>),
@@ -188,14 +190,15 @@ impl Crew {
         self.enter_phase(FINAL);
         let (none, began) = (BTreeSet::new(), Instant::now());
         for part in self.workload.last_parts(keys, self.left_out.get().unwrap_or(&none)) {
-            // Where no node answers, the others need not wait as long again.
+            // The workloads share the timeout, so that an unresponsive cluster is not waited for
+            // repeatedly.
             let left = bound.saturating_sub(began.elapsed()).max(bound / 10);
             self.final_reads_of(&part, (system, live.clone()), left).await?;
         }
         Ok(())
     }
 
-    /// The same for one workload.
+    /// Performs the final reads of one workload.
     async fn final_reads_of(
         &self,
         part: &LastPart<'_>,
@@ -207,7 +210,8 @@ impl Crew {
         let settings = final_reads::Settings {
             first: self.seat(self.plan.workload.clients() + before),
             readers,
-            // A drain takes out all that is left, and one that is cut short hides what was lost.
+            // A drain needs more time: it dequeues everything, and cutting it short would hide lost
+            // elements.
             operation_timeout: if part.drains() { bound / 2 } else { self.operation_timeout() },
             bound,
         };
@@ -219,7 +223,7 @@ impl Crew {
         self.unless_stopped(reads).await
     }
 
-    /// Shows a line about the run until it is aborted. `faults` says how many are in force.
+    /// Spawns a task that shows progress until it is aborted. `n_faults` counts the active faults.
     pub(super) fn show_progress(
         &self,
         began: Instant,

@@ -1,7 +1,8 @@
-//! Lets the load go on, within a bound, while a run lacks the evidence for a verdict.
+//! Extends the load, up to a limit, while a run has too little evidence for a verdict.
 //!
-//! A verdict needs some operations before the first fault, and some operations and a write after the
-//! last heal. A store that is still warming up or catching up would otherwise make the run vacuous.
+//! A verdict needs some operations before the first fault, and some operations and a write after
+//! the last heal. A store that is still warming up or catching up would otherwise make the run
+//! vacuous.
 
 use std::time::Duration;
 
@@ -11,7 +12,6 @@ use tokio::time::{Instant, sleep};
 use super::faults::activity::Activity;
 use crate::plan::Plan;
 
-/// Pause between two checks.
 const POLL: Duration = Duration::from_millis(50);
 
 /// Waits until enough operations have succeeded before the first fault.
@@ -22,16 +22,15 @@ pub(super) async fn warm_up(plan: &Plan, activity: &Activity) {
     }
 }
 
-/// The start of the recovery, at which all faults are healed.
+/// The start of the recovery phase, at which all faults have been healed.
 #[derive(Clone, Copy)]
 pub(super) struct Recovery {
     pub(super) began: Instant,
-    /// Operations that had succeeded by then.
+    /// Number of operations that had succeeded when the recovery began.
     n_before: u64,
 }
 
 impl Recovery {
-    /// Begins now.
     pub(super) fn begin(activity: &Activity) -> Recovery {
         Recovery { began: Instant::now(), n_before: activity.succeeded() }
     }
@@ -49,13 +48,13 @@ impl Recovery {
     }
 }
 
-/// Whether too few operations have succeeded since there were `n_before`, and waiting can change that.
+/// Returns whether too few operations have succeeded beyond `n_before`, and waiting could fix that.
 fn lacks_operations(plan: &Plan, activity: &Activity, n_before: u64) -> bool {
     let rates = plan.workload.parts().into_iter().map(|part| u64::from(part.options().rate));
-    // A rate of 0 has no limit.
+    // A rate of 0 means unlimited.
     let per_second: u64 =
         rates.map(|rate| if rate == 0 { u64::from(u32::MAX) } else { rate }).sum();
-    // Operations that were under way when the phase began do not count.
+    // Each client may have one operation in flight from before the phase, which does not count.
     let wanted = OPERATIONS_MIN as u64 + u64::from(plan.workload.clients());
     let is_reachable = per_second.saturating_mul(plan.timing.warm_up_bound_ms()) >= wanted * 1_000;
     // A script has a fixed number of operations.

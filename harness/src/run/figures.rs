@@ -1,5 +1,5 @@
-//! Figures that no operation shows: queues, fsyncs, retransmissions, drops. They end as counters in
-//! the history, for the report.
+//! Collects metrics that operations do not reveal (queue lengths, fsyncs, retransmissions, drops)
+//! and records them as counters in the history.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -14,20 +14,18 @@ use crate::run::faults::network::Network;
 use crate::run::record::RecorderHandle;
 use crate::tasks;
 
-/// Between two questions to the nodes. A killed node takes its maxima with it: at most this much of
-/// them is missed.
+/// Interval between status polls. If a node is killed, its metrics since the last poll are lost.
 const PAUSE: Duration = Duration::from_millis(500);
 
 type ByNode = BTreeMap<String, BTreeMap<String, u64>>;
 
-/// Collects what nodes say of themselves while the load runs.
+/// Polls the nodes' metrics while the workload runs.
 pub(super) struct Figures {
     seen: Arc<Mutex<ByNode>>,
     collector: JoinHandle<()>,
 }
 
 impl Figures {
-    /// Starts to ask.
     pub(super) fn collect(cluster: Arc<Cluster>) -> Figures {
         let seen: Arc<Mutex<ByNode>> = Arc::default();
         let into = Arc::clone(&seen);
@@ -35,7 +33,7 @@ impl Figures {
             loop {
                 tokio::time::sleep(PAUSE).await;
                 for member in cluster.nodes() {
-                    // A node that is down or cut off has nothing to say now.
+                    // Skip a node that is down or partitioned.
                     if let Ok(status) = cluster.system().status(member).await {
                         let mut seen = into.lock().expect("no holder of this lock panics");
                         keep_largest(seen.entry(member.id.clone()).or_default(), status.figures);
@@ -46,8 +44,7 @@ impl Figures {
         Figures { seen, collector }
     }
 
-    /// Ends the collection and records everything, with what the kernel counted for each node's
-    /// network.
+    /// Stops polling and records all metrics, together with each node's network counters.
     pub(super) async fn record(self, history: &RecorderHandle, network: &Arc<Network>) {
         self.collector.abort();
         let network = Arc::clone(network);
@@ -63,8 +60,7 @@ impl Figures {
     }
 }
 
-/// Records what the clients counted: connections made anew, and operations that succeeded after
-/// they had been asked more than once.
+/// Records the clients' counters: reconnections, and operations that succeeded after a retry.
 pub(super) fn record_clients(history: &RecorderHandle, retries: u64, succeeded_after_retry: u64) {
     history.finding(Finding::Counters {
         node: "clients".into(),
@@ -75,8 +71,8 @@ pub(super) fn record_clients(history: &RecorderHandle, retries: u64, succeeded_a
     });
 }
 
-/// Every figure of a node is a maximum or only grows, within one life of its process; over several
-/// lives the largest is kept.
+/// Merges `reported` into `known` by taking maxima. Within one incarnation every metric only grows;
+/// across incarnations the largest value is kept.
 fn keep_largest(known: &mut BTreeMap<String, u64>, said: BTreeMap<String, u64>) {
     for (name, figure) in said {
         let known = known.entry(name).or_default();

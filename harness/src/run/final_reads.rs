@@ -1,4 +1,4 @@
-//! The last phase: every key is read once more, at every live node if there is time.
+//! The final read phase: reads every key once more, at every live node if time permits.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,34 +16,31 @@ use crate::run::record::RecorderHandle;
 use crate::systems::{Member, System};
 use crate::tasks;
 
-/// Pause before a failed final read is tried again: long enough for a node to notice that a peer is
-/// back.
+/// Delay before retrying a failed final read; long enough for a node to notice a returning peer.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// Longest pause between two rounds over the reads that no node has answered.
+/// Maximum backoff between rounds of the reads that no node has answered.
 const ROUND_PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// How long a node may fail a read before its reads are offered to all nodes.
+/// How long a read is retried on its assigned node before the remaining reads go to all nodes.
 const OWN_NODE_FOR: Duration = Duration::from_secs(2);
 
-/// Reads of a share for which another reader pays: a client program takes a tenth of a second to
-/// start.
+/// Number of reads that justifies an additional reader, since a client program takes about 100 ms
+/// to start.
 const READS_PER_READER: usize = 200;
 
-/// How everything is read.
 pub(super) struct Settings {
-    /// The readers take this seat and those after it.
+    /// Client index of the first reader; the others follow consecutively.
     pub(super) first: Seat,
-    /// How many of them a node may have. With one for each client of the load, the reads take no longer
-    /// than the load did.
+    /// Maximum readers per node. With one reader per workload client, the final reads take no
+    /// longer than the workload did.
     pub(super) readers: u32,
-    /// How long an operation may take.
     pub(super) operation_timeout: Duration,
-    /// How long a read is tried again.
+    /// How long failed reads are retried.
     pub(super) bound: Duration,
 }
 
-/// How many reads are done, and how many there are, for the progress line.
+/// Completed and total final reads, for the progress line.
 #[derive(Debug, Default)]
 pub(super) struct ReadCount {
     done: AtomicU64,
@@ -51,16 +48,18 @@ pub(super) struct ReadCount {
 }
 
 impl ReadCount {
-    /// What is going on, in words.
+    /// Returns the text for the progress line.
     pub(super) fn describe(&self) -> String {
         let (done, all) = (self.done.load(Ordering::Relaxed), self.all.load(Ordering::Relaxed));
         if all == 0 { FINAL.into() } else { format!("{FINAL}, {done} of {all} reads") }
     }
 }
 
-/// Reads all keys, each until it succeeds at some node or the bound ends. `shares` says which node is
-/// asked first for what. Where replicas may refuse, `probes` find those that do, and they get no share.
-/// The checker sees in the history what is still unread.
+/// Reads every key, retrying until the read succeeds at some node or the timeout expires.
+///
+/// `shares` assigns each read to the node that is tried first. If replicas may refuse reads,
+/// `probes` identifies those that do, and they get no share. The checker detects unread keys from
+/// the history.
 pub(super) async fn read_everything(
     (system, live): (&Arc<dyn System>, Vec<Member>),
     history: &RecorderHandle,
@@ -83,7 +82,7 @@ pub(super) async fn read_everything(
         true => find_refusing((system, &live), &mut drivers, &probes, bound / 2).await,
         false => BTreeSet::new(),
     };
-    // Without a live node there is no share: every node exited by itself, which is recorded.
+    // Shares are empty if no node is live. That means all nodes exited, which is already recorded.
     let names = live.iter().map(|member| member.id.clone());
     let names: Vec<String> = names.filter(|node| !refusing.contains(node)).collect();
     let (mut reading, mut all_reads) = (Vec::new(), Vec::new());
@@ -106,7 +105,7 @@ pub(super) async fn read_everything(
         silent.extend((!has_answered).then(|| node.clone()));
         drivers.insert(node, driver);
     }
-    // A shard may be served by another node, and a node may have stopped leading after it was asked.
+    // A shard may have moved to another node, or a node may have lost leadership since the probe.
     let leftovers = Arc::new(Leftovers { unread, all_reads, limits, count: Arc::clone(count) });
     let ask = |(node, driver): (String, Driver)| {
         tasks::spawn(Arc::clone(&leftovers).read(driver, !silent.contains(&node)))
@@ -116,12 +115,12 @@ pub(super) async fn read_everything(
     }
 }
 
-/// For how long reads are tried.
+/// The rules for when final reads stop being retried.
 #[derive(Clone, Copy)]
 struct Limits {
     began: Instant,
     bound: Duration,
-    /// Whether a node that does not lead may refuse for ever.
+    /// Whether a non-leader may refuse reads indefinitely.
     may_be_refused: bool,
 }
 
@@ -130,7 +129,7 @@ impl Limits {
         self.began.elapsed() >= self.bound
     }
 
-    /// Whether the checker takes this outcome as the answer of its node.
+    /// Returns whether the checker accepts `outcome` as a response from the node.
     fn is_answer(self, outcome: &Outcome) -> bool {
         match outcome {
             Outcome::Ok(_) => true,
@@ -140,18 +139,18 @@ impl Limits {
     }
 }
 
-/// The reads that their own nodes did not answer. Every node is asked for them.
+/// Reads that failed on their assigned node and are retried on all nodes.
 struct Leftovers {
-    /// Each read, and whether any node has answered it by now.
+    /// Each read, with a flag that is set once it has succeeded on any node.
     unread: Vec<(Request, AtomicBool)>,
-    /// What a node that has answered nothing yet is asked for, once nothing is unread.
+    /// Reads to send to a node that has not yet responded, once `unread` is finished.
     all_reads: Vec<Request>,
     limits: Limits,
     count: Arc<ReadCount>,
 }
 
 impl Leftovers {
-    /// Asks one node until everything is read and the node has answered, or until the bound ends.
+    /// Reads from one node until all reads are done and the node has responded, or time runs out.
     async fn read(self: Arc<Self>, mut driver: Driver, mut has_answered: bool) {
         let is_open = |(_, is_done): &&(Request, AtomicBool)| !is_done.load(Ordering::Relaxed);
         let mut pause = RETRY_PAUSE;
@@ -180,8 +179,8 @@ impl Leftovers {
     }
 }
 
-/// Asks every node for one of the probes. As soon as any node serves, returns those that refuse and do not
-/// lead.
+/// Sends a probe to every node. Once any node serves one, returns the non-leaders that refused.
+/// Returns an empty set on timeout.
 async fn find_refusing(
     (system, live): (&Arc<dyn System>, &[Member]),
     drivers: &mut LiteMap<String, Driver>,
@@ -217,15 +216,15 @@ async fn find_refusing(
     }
 }
 
-/// The result of asking a node for its share.
+/// The result of reading one node's share of the keys.
 struct ShareRead {
     driver: Driver,
     has_answered: bool,
-    /// The reads that must still succeed.
+    /// Reads that have not succeeded yet.
     left: Vec<Request>,
 }
 
-/// Reads a share, until its node has failed one read for too long.
+/// Performs one node's share of the reads, giving up if a read keeps failing.
 async fn read_share(
     driver: Driver,
     share: Share,

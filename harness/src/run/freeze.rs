@@ -1,7 +1,7 @@
-//! What happens at a violation: every node says how it is, is frozen, and waits for a person to
-//! look.
+//! Freezes the cluster at a violation: saves each node's status and stops its processes for
+//! inspection.
 //!
-//! Faults in force stay: what a person finds is what the violation was made of.
+//! Active faults are not healed, so the user sees the state that produced the violation.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,34 +18,32 @@ use crate::results::RunFolder;
 use crate::run::cluster::Cluster;
 use crate::run::record::RecorderHandle;
 
-/// How long all nodes together may take to say how they are, while they still can. One that is
-/// paused or cut off never does.
+/// Timeout for the concurrent status queries. A paused or partitioned node never responds.
 const STATUS_BOUND: Duration = Duration::from_millis(500);
-/// How long a node's processes may take to show that they are stopped; see the nemesis.
+/// Timeout for a node's processes to show as stopped, as for the pause fault.
 const STOP_BOUND: Duration = Duration::from_secs(5);
 
-/// A frozen node, as the inside of the sandbox tells the outside.
+/// A frozen node, as reported by the sandboxed process to its parent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FrozenNode {
-    /// The node.
+    /// Name of the node.
     pub node: String,
-    /// Its pid 1, by the number that the inside sees.
+    /// PID of the node's init process, as seen inside the sandbox.
     pub init_pid: u32,
 }
 
-/// What the inside tells the outside when everything is frozen and waits.
+/// The message that the sandboxed process sends to its parent once all nodes are frozen.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Held {
-    /// What was seen.
+    /// Description of the violation.
     pub why: String,
-    /// The nodes that run.
+    /// The nodes that were running and have been frozen.
     pub nodes: Vec<FrozenNode>,
-    /// How long they are held, in milliseconds.
+    /// How long the nodes stay frozen, in milliseconds.
     pub hold_ms: u64,
 }
 
-/// Asks every node how it is and writes it to its `status.json`, with the reason where it does not
-/// answer.
+/// Writes each node's status, or the reason it did not respond, to its `status.json`.
 pub(super) async fn save_statuses(cluster: &Arc<Cluster>, folder: &RunFolder) {
     let mut asking = JoinSet::new();
     for member in cluster.nodes() {
@@ -76,8 +74,8 @@ pub(super) async fn save_statuses(cluster: &Arc<Cluster>, folder: &RunFolder) {
     }
 }
 
-/// Stops the processes of every node that runs, all at once, and records the proof. The caller sees
-/// to it that nobody resumes them.
+/// Stops all running nodes concurrently and records the evidence. The caller must ensure that no
+/// fault resumes them.
 pub(super) async fn freeze_all(
     cluster: &Arc<Cluster>,
     history: &RecorderHandle,
@@ -103,7 +101,7 @@ pub(super) async fn freeze_all(
                 });
                 frozen.push(node);
             }
-            // It ended by itself this moment, which its watcher records.
+            // The node has just exited on its own, which its exit watcher records.
             Err(error) => warn!(%error, node = node.node, "cannot freeze the node"),
         }
     }

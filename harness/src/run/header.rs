@@ -1,4 +1,4 @@
-//! What the history says of its run in its first line.
+//! Builds the header, the first line of a run's history.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +14,8 @@ use crate::run::faults::network::Network;
 use crate::systems::System;
 use crate::systems::program::PROGRAM;
 
-/// The first line of the history, with the system in words. `left_out` are the kinds of faults that
-/// this machine refused, each with its reason.
+/// Builds the history header. `system` is a human-readable description, and `left_out` maps the
+/// fault kinds that this machine cannot inject to the reason.
 pub(super) fn header(
     plan: &Plan,
     (system, traces): (String, bool),
@@ -52,8 +52,8 @@ pub(super) fn header(
     }
 }
 
-/// The system, and the network where it is not the kernel's with cuts alone: figures of different
-/// ones are not to be compared.
+/// Describes the system and its network. A non-default network is named because performance figures
+/// are not comparable across networks.
 pub(super) fn describe(plan: &Plan, system: &dyn System, network: &Network) -> String {
     let network = network.label().map(|label| format!(", {label}")).unwrap_or_default();
     let extras = [(plan.overlay.is_some(), ", VXLAN"), (plan.balancer, ", behind a load balancer")];
@@ -69,14 +69,13 @@ pub(super) fn describe(plan: &Plan, system: &dyn System, network: &Network) -> S
     format!("{system}, {nodes} {noun}{spares}{domains}{extras}{network}")
 }
 
-/// Every process of the run gets a seat of its own: clients first, then the final readers of all
-/// nodes.
+/// Returns the number of client indices: the workload's clients, then all final readers.
 pub(super) fn seats(plan: &Plan) -> u32 {
     let n_parts = u32::try_from(plan.workload.parts().len()).unwrap_or(u32::MAX);
     plan.workload.clients() + n_parts * plan.system.nodes() * final_readers(plan)
 }
 
-/// How many readers a node may have at the end: together as many as there were clients.
+/// Returns the final readers per node, chosen so that their total matches the number of clients.
 pub(super) fn final_readers(plan: &Plan) -> u32 {
     plan.workload.clients().div_ceil(plan.system.nodes().max(1)).max(1)
 }

@@ -1,4 +1,4 @@
-//! Health checks of the balancer: it gives new connections to the nodes that are ready.
+//! Health checks for the load balancer, which routes new connections only to ready nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,13 +11,13 @@ use crate::run::cluster::Cluster;
 use crate::run::faults::network::Network;
 use crate::tasks;
 
-/// Between two questions to every node.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// So many questions in a row must fail before a node is left out: one may be lost.
+/// Consecutive failed checks after which a node is taken out; a single request may just be lost.
 const MISSES: u32 = 2;
 
-/// Asks every node from now on, and tells the balancer what changed. `None` without a balancer.
+/// Spawns a task that polls all nodes and updates the load balancer's backends. Returns `None` if
+/// the run has no load balancer.
 pub(super) fn check(cluster: &Arc<Cluster>, network: &Arc<Network>) -> Option<JoinHandle<()>> {
     network.balancer()?;
     let (cluster, network) = (Arc::clone(cluster), Arc::clone(network));

@@ -12,16 +12,16 @@ use super::record::RecorderHandle;
 use crate::plan::Plan;
 use crate::systems::{Member, System};
 
-/// Pause between two questions to a node. A shorter leadership can go unnoticed.
+/// Interval between leader polls of a node. A shorter term of leadership can go unnoticed.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Asks every node whether it leads, until it is dropped.
+/// Polls every node for leadership until dropped.
 pub(super) struct LeaderWatch {
     _tasks: JoinSet<()>,
 }
 
 impl LeaderWatch {
-    /// Starts to watch; `None` if the system has no leaders.
+    /// Starts polling. Returns `None` if the system has no leader.
     pub(super) fn start(
         plan: &Plan,
         system: &Arc<dyn System>,

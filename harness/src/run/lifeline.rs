@@ -1,37 +1,37 @@
-//! The pipe to the outside: `stop` ends the run in order, its end ends everything at once.
+//! The stdin pipe from the parent process: a `stop` line requests an orderly shutdown, and EOF
+//! terminates the sandbox immediately.
 
 use std::io::BufRead;
 
 use tokio::sync::watch;
 
-/// Why a run should stop before its time.
+/// The reason for stopping a run early.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Stop {
-    /// ctrl-C or SIGTERM outside.
+    /// The parent process received Ctrl-C or SIGTERM.
     Interrupted,
-    /// The online check saw a violation, and the run is to stop at the first; what it saw.
+    /// The online checker found the described violation.
     Violation(String),
-    /// The history cannot be written any more.
+    /// Writing the history failed.
     RecordingFailed(String),
-    /// The harness cannot go on.
+    /// The harness hit a fatal error.
     HarnessError(String),
 }
 
-/// Says to every part of the run whether it shall stop. The first reason stays.
+/// Broadcasts a stop request to all parts of a run. Only the first reason is kept.
 #[derive(Debug, Clone)]
 pub(super) struct StopSwitch {
     why: watch::Sender<Option<Stop>>,
-    /// Whether the outside asked for the end, whatever was the first reason.
+    /// Whether the parent process requested a stop, even if another reason came first.
     asked: watch::Sender<bool>,
 }
 
 impl StopSwitch {
-    /// A switch that nobody has thrown.
     pub(super) fn new() -> StopSwitch {
         StopSwitch { why: watch::Sender::new(None), asked: watch::Sender::new(false) }
     }
 
-    /// Throws the switch, if nobody has.
+    /// Requests a stop, unless one has already been requested.
     pub(super) fn stop(&self, why: Stop) {
         self.why.send_if_modified(|current| {
             let first = current.is_none();
@@ -42,38 +42,38 @@ impl StopSwitch {
         });
     }
 
-    /// Why to stop, if at all.
+    /// Returns the stop reason, or `None` if no stop has been requested.
     pub(super) fn reason(&self) -> Option<Stop> {
         self.why.borrow().clone()
     }
 
-    /// Takes note that the outside asks for the end.
+    /// Records a stop request from the parent process.
     pub(super) fn asked(&self) {
         self.stop(Stop::Interrupted);
         self.asked.send_replace(true);
     }
 
-    /// Waits until the outside asks for the end.
+    /// Waits until the parent process requests a stop.
     pub(super) async fn asked_from_outside(&self) {
         let mut receiver = self.asked.subscribe();
         if receiver.wait_for(|asked| *asked).await.is_err() {
-            std::future::pending::<()>().await; // we hold the sender ourselves
+            std::future::pending::<()>().await; // unreachable: `self` owns the sender
         }
     }
 
-    /// Waits until the switch is thrown.
+    /// Waits until a stop is requested for any reason.
     pub(super) async fn thrown(&self) -> Stop {
         let mut receiver = self.why.subscribe();
         let reason = receiver.wait_for(Option::is_some).await.map(|reason| reason.clone());
         match reason {
             Ok(reason) => reason.expect("it was waited for"),
-            Err(_) => std::future::pending().await, // we hold the sender ourselves
+            Err(_) => std::future::pending().await, // unreachable: `self` owns the sender
         }
     }
 }
 
-/// Listens on standard input from a thread of its own. The end of the pipe means that the outside
-/// is dead: this process is pid 1 of the sandbox, and its exit takes everything with it.
+/// Spawns a thread that reads stop requests from stdin. EOF means that the parent has died, so the
+/// process exits; as PID 1, it takes the whole sandbox with it.
 pub(super) fn listen(switch: StopSwitch) -> std::io::Result<()> {
     std::thread::Builder::new().name("lifeline".into()).spawn(move || {
         for line in std::io::stdin().lock().lines() {

@@ -1,7 +1,8 @@
-//! One run, inside its sandbox: start, warm up, storm, recover, read everything once more, end.
+//! Executes one run inside its sandbox: start the cluster, warm up, inject faults, recover, do the
+//! final reads, and stop.
 //!
-//! Everything that decides the verdict goes into the history; nothing is judged here. The outside
-//! judges the file afterwards, by the code of `squall check`.
+//! Everything that affects the verdict is recorded in the history. The verdict is not decided here:
+//! the parent process checks the history afterwards, with the same code as `squall check`.
 
 mod binding;
 pub mod client_thread;
@@ -68,14 +69,14 @@ use crate::systems::program::{PROGRAM_FORMAT, Program};
 use crate::systems::{System, SystemPlan};
 use crate::tasks;
 
-/// Between two looks at the room on the disk.
+/// Interval between checks of the free disk space.
 const DISK_PAUSE: Duration = Duration::from_millis(200);
 
-/// Runs the plan in `folder` as pid 1 of a fresh sandbox (`squall __inside`). With `hold_ms` in its
-/// orders it stops at the first violation and holds the frozen nodes for so long.
+/// Runs the plan in `run_dir` as pid 1 of a fresh sandbox (`squall __inside`). If `hold_ms` is set,
+/// the run stops at the first violation and keeps the nodes frozen for that long.
 ///
 /// # Errors
-/// When the harness cannot do its work; what it recorded until then stays.
+/// If the harness itself fails. The history recorded until then is kept.
 pub fn inside(folder: &Path, orders: &Orders) -> Result<i32> {
     let provided = orders.provided.as_deref().map(codec::from_json::<Provided>).transpose();
     let provided =
@@ -102,8 +103,8 @@ pub fn inside(folder: &Path, orders: &Orders) -> Result<i32> {
         user::name_users_and_hosts(hosts)
             .context("cannot set up user and host names in the sandbox")?;
     }
-    // From here on there are threads, and this thread and all it starts are in the clients'
-    // namespace.
+    // From here on the process is multi-threaded. This thread and all that it starts are in the
+    // clients' network namespace.
     let switch = StopSwitch::new();
     lifeline::listen(switch.clone())
         .context("cannot listen for messages from the parent process")?;
@@ -126,8 +127,7 @@ pub fn inside(folder: &Path, orders: &Orders) -> Result<i32> {
         switch,
         (provided, disks, orders.hold_ms, orders.examine),
     ));
-    // Tasks that still wait for something die with the process: everything worth waiting for was
-    // waited for.
+    // Any tasks still pending can die with the process: everything that matters has been awaited.
     runtime.shutdown_background();
     if let Err(error) = &done {
         enter::say_last_words(&format!("{error:#}"));
@@ -135,12 +135,12 @@ pub fn inside(folder: &Path, orders: &Orders) -> Result<i32> {
     done.map(|()| 0)
 }
 
-/// The program that the user named for this run.
+/// Reads the program under test that the user specified for this run, if any.
 fn named_program(folder: &RunFolder) -> Result<Option<Program>> {
     stored::read(&folder.program(), PROGRAM_FORMAT).context("cannot read the name of the program")
 }
 
-/// Records the whole run, whatever happens, and the reason of its end.
+/// Executes the run and records its history, including why it ended, whatever the outcome.
 async fn record(
     plan: Plan,
     system: Arc<dyn System>,
@@ -154,7 +154,7 @@ async fn record(
     let described = header::describe(&plan, system.as_ref(), &network);
     let header = header(&plan, (described, system.traces()), &folder, &provided.left_out);
     let (recorder, tapped) = match hold_ms {
-        // The online check knows registers that hold one value, and transactions.
+        // The online checker supports only single-valued registers and transactions.
         Some(_) if !plan.system.reads_are_sets() => {
             let (tap, tapped) = record::tap();
             let recorder = Recorder::create_tapped(&folder.history(), &header, clock.clone(), tap);
@@ -190,7 +190,7 @@ async fn record(
         ),
         false => None,
     };
-    // Where no disk holds an fsync, our nodes are kept at what comes right before.
+    // If there is no fault disk to hold an fsync, the built-in nodes wait at a gate just before it.
     let gate =
         (plan.needs_gates() || (plan.holds_fsyncs() && disks.is_none())).then_some(gate::GATE);
     let cluster = Cluster::new(
@@ -269,8 +269,8 @@ async fn record(
         tracing::warn!(%error, "some packets were not captured");
     }
     run.crew.stall.stop();
-    // The nodes' data folders show the same bytes; a run of which this is left over has them twice
-    // under two names.
+    // Best effort: the nodes' data directories have the same contents, so a leftover is only a
+    // duplicate.
     let _ = std::fs::remove_dir_all(run.folder.disks());
     let (reason, detail) = match ended {
         Ok(()) => (EndReason::Complete, None),
@@ -295,7 +295,7 @@ async fn record(
     Ok(())
 }
 
-/// Stops the run at a line that no node may log.
+/// Returns a callback that records a violation and stops the run when a node logs a forbidden line.
 fn alarm(history: RecorderHandle, switch: StopSwitch) -> Alarm {
     Box::new(move |what| {
         history.finding(Finding::Violation {
@@ -308,7 +308,7 @@ fn alarm(history: RecorderHandle, switch: StopSwitch) -> Alarm {
     })
 }
 
-/// Where the nodes' traces are, if there are rules that can be asked of them while the run goes on.
+/// Returns each node's trace path, if the system has trace rules that can be checked online.
 fn online_traces(plan: &Plan, folder: &RunFolder) -> Option<BTreeMap<String, PathBuf>> {
     let trace = |node: String| {
         let path = folder.node(&node).trace();
@@ -318,7 +318,7 @@ fn online_traces(plan: &Plan, folder: &RunFolder) -> Option<BTreeMap<String, Pat
     is_raft.then(|| plan.node_names().into_iter().map(trace).collect())
 }
 
-/// The nodes' disks, if any fault of the plan needs them.
+/// Opens the nodes' fault-injecting disks, if any fault in the plan needs them.
 fn open_disks(plan: &Plan, folder: &RunFolder) -> Result<Option<Disks>> {
     if !plan.needs_disks() {
         return Ok(None);
@@ -333,7 +333,7 @@ fn open_disks(plan: &Plan, folder: &RunFolder) -> Result<Option<Disks>> {
     Ok(Some(disks))
 }
 
-/// Throws the switch when something of the harness's own has failed.
+/// Stops the run as soon as `failure` reports that a part of the harness has failed.
 fn watch_for(
     mut failure: watch::Receiver<Option<String>>,
     switch: StopSwitch,
@@ -346,7 +346,7 @@ fn watch_for(
     });
 }
 
-/// Ends the run while there is still room for its end, and before the nodes fail for want of room.
+/// Stops the run when the disk is nearly full, before nodes fail or the history cannot be finished.
 fn watch_disk(folder: &RunFolder, switch: StopSwitch) {
     let root = folder.root().to_owned();
     tasks::spawn(async move {

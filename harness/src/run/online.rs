@@ -1,5 +1,5 @@
-//! The online check of a run: a thread that takes what the recorder's tap gives, and stops the run
-//! at the first violation.
+//! The online checker: a thread that checks operations as they are recorded and stops the run at
+//! the first violation.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -15,31 +15,31 @@ use super::lifeline::{Stop, StopSwitch};
 use crate::plan::{Plan, WorkloadPlan};
 use crate::run::record::{RecorderHandle, Tapped, TappedLine};
 
-/// How much later than its stamp a line may reach the queue. Clients stamp and enqueue without a
-/// pause between, so this is a thread that the scheduler held up just there; it also is how long an
-/// overwritten value is remembered in full, some hundreds of values.
+/// Maximum delay between a line's timestamp and its arrival in the queue. Clients enqueue right
+/// after taking the timestamp, so this only covers preemption. It is also how long overwritten
+/// values are kept in full (a few hundred values).
 const SLACK: Duration = Duration::from_millis(100);
 
-/// Longest key in a sentence, in characters.
+/// Keys in messages are truncated to this many characters.
 const KEY_CHARS_MAX: usize = 40;
 
-/// What is checked of the processes at some seats.
+/// One workload that is checked online, and the clients that run it.
 struct Lane {
-    /// From the first to before the second.
+    /// Half-open ranges of the workload's client indices.
     seats: [(u64, u64); 2],
-    /// The check of its transactions; registers share one.
+    /// The workload's transaction checker. All register workloads share one separate checker.
     transactions: Transactions,
 }
 
-/// The workloads of a plan that the check knows.
+/// The workloads of a plan that are checked online.
 pub(super) struct Lanes {
     seats: u64,
     lanes: Vec<Lane>,
 }
 
 impl Lanes {
-    /// A workload that runs alone is always tried, so that it is said if that fails. Of several, those
-    /// are left to the judge that the check does not know.
+    /// Selects the workloads to check online. A sole workload is always attempted, so that the user
+    /// learns if it is unsupported; in a mix, unsupported ones are left to the final check.
     pub(super) fn of(plan: &Plan, seats: u32) -> Lanes {
         let settings = plan.system.settings();
         let all = plan.seats_of_parts(seats);
@@ -78,17 +78,17 @@ impl Lanes {
     }
 }
 
-/// The running check.
+/// Handle to the online checker's thread.
 pub(super) struct OnlineCheck {
-    /// Whether nothing may be recorded any more.
+    /// Set once the checker must not record any more findings.
     over: Arc<Mutex<bool>>,
 }
 
 impl OnlineCheck {
-    /// Starts the thread. It ends with the recorder.
+    /// Starts the checker thread, which exits when the recorder closes.
     ///
     /// # Errors
-    /// If the system gives no more threads.
+    /// If the thread cannot be spawned.
     pub(super) fn start(
         tapped: Tapped,
         lanes: Lanes,
@@ -103,7 +103,7 @@ impl OnlineCheck {
         Ok(OnlineCheck { over })
     }
 
-    /// Says nothing more from now on: the end of the history is about to be recorded.
+    /// Suppresses further findings. Call this before recording the end of the history.
     pub(super) fn end(&self) {
         *self.over.lock().expect("no holder of this lock panics") = true;
     }
@@ -141,7 +141,7 @@ impl Watcher {
                 }
                 TappedLine::Complete { process, ended, time_ns } => {
                     if let Some(violation) = online.complete(process, ended, time_ns) {
-                        // The first one is enough: it stops the run.
+                        // The first violation stops the run.
                         return self.report(&violation);
                     }
                 }
@@ -201,7 +201,7 @@ impl Watcher {
         self.say(Finding::NotCheckedOnline { key: None, reason: why.to_owned() });
     }
 
-    /// Records a finding, unless the end is recorded already; returns its stamp.
+    /// Records a finding and returns its timestamp, or `None` if the history has already ended.
     fn say(&self, finding: Finding) -> Option<u64> {
         let over = self.over.lock().expect("no holder of this lock panics");
         (!*over).then(|| self.history.finding(finding))

@@ -1,8 +1,8 @@
-//! What nodes that run from an image wrote beside their data folders, where no fault of a disk
-//! reaches. A store that keeps its data there would survive every power failure.
+//! Detects files that image-based nodes write outside their data directories, where disk faults
+//! have no effect. A store that kept its data there would survive every simulated power failure.
 //!
-//! Many images write their settings when they start. What stood there before the load, and is the same
-//! after it, holds nothing that a client wrote.
+//! Many images write configuration files at start-up. Files that exist before the workload and do
+//! not change during it cannot hold client data, and are ignored.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,20 +18,21 @@ use crate::sandbox::container::{WRITTEN, above};
 use crate::systems::program::sha256;
 use crate::tasks;
 
-/// Notes of a Java machine on itself, which it leaves in `/tmp` when it is killed.
+/// Prefix of the JVM's performance data files, which a killed JVM leaves in `/tmp`.
 const OF_JAVA: &str = "tmp/hsperfdata_";
 
-/// Paths of files below the root, and their hashes.
+/// SHA-256 hashes of files, by path relative to the root.
 type Files = BTreeMap<PathBuf, String>;
 
-/// The files of all nodes before the load.
+/// The files in each node's writable layer before the workload starts.
 pub(super) struct Before {
     nodes: Vec<(String, PathBuf, Files)>,
     first_files: PathBuf,
 }
 
 impl Before {
-    /// Looks at what the nodes have written until now; `None` if they have no file tree of their own.
+    /// Hashes the files that nodes have written so far. Returns `None` unless they run from an
+    /// image.
     pub(super) async fn look(cluster: &Arc<Cluster>, folder: &RunFolder) -> Option<Before> {
         let first_files = cluster.system().first_files()?;
         let written = |node: &str| above(&folder.node(node).root().join(WRITTEN));
@@ -47,7 +48,7 @@ impl Before {
         looked.await.ok()
     }
 
-    /// Records what each node has written since, by folder. No node runs any more.
+    /// Records how many files each node has changed since, by directory. Call after all nodes exit.
     pub(super) async fn record(self, history: &RecorderHandle) {
         let found = tasks::blocking(move || {
             let of_node = |(node, written, before): &(String, PathBuf, Files)| {
@@ -66,7 +67,7 @@ impl Before {
         let mut folders = BTreeMap::new();
         for (path, hash) in files_in(written) {
             let is_of_java = path.to_string_lossy().starts_with(OF_JAVA);
-            // A file whose owner was changed is there as a copy.
+            // Changing a file's owner copies it to the writable layer with the same contents.
             let is_as_first = || sha256(&self.first_files.join(&path)).is_ok_and(|it| it == hash);
             if before.get(&path) == Some(&hash) || is_of_java || is_as_first() {
                 continue;
@@ -78,7 +79,7 @@ impl Before {
     }
 }
 
-/// The files with bytes below a folder. What cannot be read is not there.
+/// Hashes all non-empty files below `root`, skipping unreadable ones.
 fn files_in(root: &Path) -> Files {
     let (mut found, mut left) = (Files::new(), vec![root.to_owned()]);
     while let Some(folder) = left.pop() {

@@ -1,5 +1,5 @@
-//! The phases of a run: start, warm-up, storm, recovery, final reads; and a violation on the way,
-//! which stops all of it.
+//! Sequences the phases of a run: start-up, warm-up, faults, recovery and final reads. A violation
+//! found online stops the run early.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -37,32 +37,36 @@ use crate::systems::program::SERVING;
 use crate::systems::{Member, SystemPlan};
 use crate::tasks;
 
-/// How long final reads are tried where no node is ready.
+/// How long final reads are retried if no node became ready.
 const HOPELESS: Duration = Duration::from_secs(2);
 
-/// How long the other nodes may go on starting after one has crashed, so that all errors are recorded.
+/// How long other nodes may continue starting after one has crashed, so that all errors are
+/// recorded.
 const START_AFTER_CRASH: Duration = Duration::from_secs(2);
 
-/// How long the remaining nodes get to recover, and again to be read, after a crash and a takeover.
+/// Time allowed for recovery, and again for final reads, once a node has crashed. The system's
+/// failover time is added.
 const SERVE_AFTER_CRASH: Duration = Duration::from_secs(5);
 
-/// A run whose sandbox, recording and cluster are there.
+/// A run whose sandbox, recorder and cluster have been set up.
 pub(super) struct Run {
     pub(super) crew: Crew,
     pub(super) cluster: Arc<Cluster>,
     pub(super) network: Arc<Network>,
-    /// What happens on the nodes, for faults that wait for it.
+    /// Source of the events that trigger faults.
     pub(super) events: Arc<Watch>,
     pub(super) folder: RunFolder,
-    /// How long frozen nodes are held at a violation; none: it does not stop the run.
+    /// How long nodes stay frozen after a violation. With `None`, a violation does not stop the
+    /// run.
     pub(super) hold: Option<Duration>,
-    /// Whether the clients are examined, and nothing else is done.
+    /// Whether to run only the client self-test.
     pub(super) examine: bool,
-    /// What the nodes had written beside their data before the load, if it matters.
+    /// Files outside the data directories before the workload. Set only if the plan needs FUSE
+    /// disks.
     pub(super) files_before: OnceLock<Option<Before>>,
 }
 
-/// What runs the commands of faults of the user's own, if the plan has any.
+/// Returns the runner for the cluster file's custom fault commands, if it defines any.
 pub(super) fn own_faults(
     plan: &Plan,
     folder: &RunFolder,
@@ -78,7 +82,7 @@ pub(super) fn own_faults(
 }
 
 impl Run {
-    /// Plays all phases; an early end says why.
+    /// Runs all phases, or returns why the run stopped early.
     pub(super) async fn play(&self) -> Result<(), Stop> {
         let bound = Duration::from_millis(self.crew.plan.timing.start_bound_ms);
         self.crew.unless_stopped(self.start_cluster(bound)).await??;
@@ -88,7 +92,7 @@ impl Run {
         self.crew.unless_stopped(clock_watch::watch(&self.cluster, &self.crew.history)).await?;
         if self.crew.plan.needs_disks() {
             let look = Before::look(&self.cluster, &self.folder);
-            // A run has one load.
+            // Cannot fail: the baseline is set only once per run.
             let _ = self.files_before.set(self.crew.unless_stopped(look).await?);
         }
         self.note_what_serves();
@@ -120,11 +124,11 @@ impl Run {
 
         let mut patience = Duration::ZERO;
         let recovered = match self.storm(&load, &activity, &faults).await {
-            // What a person is to find stays as it is.
+            // Do not heal, so that the user can inspect the state that caused the violation.
             Err(stop @ Stop::Violation(_)) => Err(stop),
             stormed => {
-                // Also when stopped early: nothing may stay cut or paused, or the last operations
-                // and the end would hang.
+                // Heal even after an early stop: a remaining partition or pause would hang the last
+                // operations and the shutdown.
                 let healed = match faults.heal_all().await {
                     Ok(()) if !self.crew.plan.schedule.is_empty() => faults.final_check().await,
                     healed => healed,
@@ -158,7 +162,7 @@ impl Run {
             health.abort();
         }
         figures.record(&self.crew.history, &self.network).await;
-        // A client's task may have failed when everything else was done.
+        // A client task may have failed after everything else finished.
         let ended = finished.and(self.crew.switch.reason().map_or(Ok(()), Err));
         if frozen.is_none() {
             frozen = self.freeze_at_violation(&ended, &faults).await;
@@ -169,7 +173,7 @@ impl Run {
         ended
     }
 
-    /// Waits for `work`, but not for long once a node has crashed.
+    /// Awaits `work`, but returns `None` if it outlasts the grace period after a node crash.
     async fn unless_crashed<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let takes_over_ms =
             self.crew.plan.system.settings().rhythm().map_or(0, |it| it.takes_over_ms);
@@ -177,7 +181,7 @@ impl Run {
         self.cluster.unless_crashed(grace, work).await
     }
 
-    /// Notes beside the load which program serves at the first node that does.
+    /// Records, in the background, which program is serving on the first node that serves.
     fn note_what_serves(&self) {
         let (cluster, folder) = (Arc::clone(&self.cluster), self.folder.clone());
         tasks::spawn(async move {
@@ -195,7 +199,7 @@ impl Run {
         });
     }
 
-    /// Lets every node say how it is, and freezes it, if a violation was seen.
+    /// If the run ended with a violation, saves each node's status and freezes all nodes.
     async fn freeze_at_violation(
         &self,
         ended: &Result<(), Stop>,
@@ -203,12 +207,12 @@ impl Run {
     ) -> Option<Vec<FrozenNode>> {
         let Err(Stop::Violation(_)) = ended else { return None };
         freeze::save_statuses(&self.cluster, &self.folder).await;
-        // What is being injected or healed ends first, so that nothing is resumed afterwards.
+        // Let injections and heals in progress finish first, so that none resumes a frozen node.
         let _world = faults.stand_still().await;
         Some(freeze::freeze_all(&self.cluster, &self.crew.history).await)
     }
 
-    /// Waits, with everything frozen, until a person has seen enough.
+    /// Keeps the nodes frozen for inspection until the hold time expires or the user interrupts.
     async fn hold(&self, why: &str, nodes: Vec<FrozenNode>) {
         let hold = self.hold.unwrap_or_default();
         if hold.is_zero() {
@@ -259,7 +263,7 @@ impl Run {
         if !is_complete {
             return Err(Stop::HarnessError("a node exited before all nodes were ready".into()));
         }
-        // Whoever examines clients wants each of them new.
+        // The client self-test needs fresh clients, so start none in advance.
         let clients = if self.examine { 0 } else { self.crew.plan.workload.clients() };
         let nodes = (self.cluster.system(), self.cluster.members());
         let begun = self.crew.begin(nodes, clients, &self.folder).await;
@@ -276,7 +280,7 @@ impl Run {
         Ok(())
     }
 
-    /// Examines the clients where they run, and leaves what was found in the run folder.
+    /// Runs the client self-test on the client thread and writes its results to the run directory.
     async fn examine_clients(&self) -> Result<(), Stop> {
         let (cluster, plan) = (Arc::clone(&self.cluster), self.crew.plan.clone());
         let examination = async move { examination::examine(&cluster, &plan).await };
@@ -306,7 +310,7 @@ impl Run {
         self.crew.start_load((self.cluster.system(), &nodes), n_members, activity)
     }
 
-    /// The members whose client port has opened.
+    /// Returns the members whose client port has opened.
     fn members_serving_clients(&self) -> Vec<Member> {
         let members = self.cluster.members().iter();
         members.filter(|member| self.cluster.system().serves_clients(member)).cloned().collect()
@@ -319,7 +323,7 @@ impl Run {
         LeaderWatch::start(&self.crew.plan, system, nodes, is_running, &self.crew.history)
     }
 
-    /// Warm-up and storm: the schedule, played to its end.
+    /// Runs the warm-up and then the whole fault schedule.
     async fn storm(
         &self,
         load: &Load,
@@ -335,7 +339,7 @@ impl Run {
         let warm = Instant::now();
         let enough = enough::warm_up(&self.crew.plan, activity);
         self.crew.unless_stopped(enough).await?;
-        // The whole schedule comes later by as much.
+        // Shift the schedule by the time that the warm-up was extended.
         let began = load.began + warm.elapsed();
         self.crew.enter_phase("storm");
         let end = began + Duration::from_millis(timing.warm_up_ms + timing.storm_ms);
@@ -345,25 +349,25 @@ impl Run {
         self.crew.unless_stopped(tokio::time::sleep_until(end)).await
     }
 
-    /// Load goes on; every node is asked until it is ready. Returns for how long final reads are
-    /// tried: where no node got ready, to wait as long again would show nothing new.
+    /// Runs the recovery phase: the workload continues while waiting for all nodes to be ready.
+    /// Returns the timeout for final reads, which is short if no node became ready.
     async fn recover(&self, load: &Load, activity: &Activity) -> Result<Duration, Stop> {
         self.crew.enter_phase("recovery");
         let recovery = Recovery::begin(activity);
         let bound = Duration::from_millis(self.crew.plan.timing.recovery_bound_ms);
-        // Dropping the set ends the questions that are still open.
+        // Dropping the set aborts the remaining readiness checks.
         let mut asks = JoinSet::new();
         for member in self.cluster.members().iter().filter(|it| self.cluster.is_running(&it.id)) {
             let (cluster, node) = (Arc::clone(&self.cluster), member.id.clone());
             asks.spawn(async move { cluster.wait_ready(&node, "recovery", bound).await });
         }
         let mut is_any_ready = false;
-        // Not becoming ready is a finding, which the judge weighs.
+        // A node that does not become ready is recorded as a finding for the checker.
         while let Some(asked) = self.crew.unless_stopped(asks.join_next()).await? {
             is_any_ready |= matches!(asked, Ok(Some(_)));
         }
-        // If the storm ended late, clients still get half of the recovery to prove that the cluster
-        // serves again.
+        // Even if the fault phase ran late, clients get at least half of the recovery time to show
+        // that the cluster serves again.
         let planned = load.began + Duration::from_millis(self.crew.plan.timing.total_ms());
         let least = recovery.began + Duration::from_millis(self.crew.plan.timing.recovery_ms / 2);
         self.crew.unless_stopped(tokio::time::sleep_until(planned.max(least))).await?;

@@ -1,15 +1,16 @@
-//! The recorder: every client's handle, one bounded queue, one writer thread, one `history.jsonl`.
+//! The history recorder: clients feed one bounded queue, which a writer thread appends to
+//! `history.jsonl`.
 //!
-//! Main decision: an invocation is stamped, then enqueued, then sent, and the file keeps the order
-//! of the queue. Whatever an operation caused was therefore enqueued after it, and every prefix of
-//! the file is causally closed: a harness that is killed leaves a history that can be judged. Room
-//! in the queue is reserved for both lines of an operation before its invocation is stamped, so a
-//! full queue delays operations but never widens the interval of one. The decision not taken was
-//! one thread that stamps what it takes from the queue (Jepsen's interpreter): load in the harness
-//! then looks like concurrency in the store, and hides violations.
+//! An invocation is timestamped, then enqueued, and only then sent, and the file keeps the queue's
+//! order. Every effect of an operation therefore follows its invocation, and every prefix of the
+//! file is causally closed: even a killed harness leaves a checkable history. Queue capacity for
+//! both lines of an operation is reserved before the timestamp is taken, so a full queue delays an
+//! operation but never widens its interval. Taking timestamps in one central thread, as Jepsen's
+//! interpreter does, would make harness load look like concurrency in the store and hide
+//! violations.
 //!
-//! Nobody wakes the writer: a wake-up is a system call between a stamp and the send it belongs to.
-//! It looks by itself every 20 ms.
+//! The writer polls the queue every 20 ms, because waking it would add a system call between an
+//! operation's timestamp and its send.
 
 mod clock;
 mod handle;
@@ -39,19 +40,19 @@ pub use self::seal::seal;
 pub use self::tap::{Tap, Tapped, TappedLine, tap};
 use self::writer::{Disk, Writer};
 
-/// What was recorded.
+/// The size of a finished history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Recorded {
-    /// Lines without the header.
+    /// Number of lines, excluding the header.
     pub events: u64,
-    /// Size of the file.
+    /// File size, including the header.
     pub bytes: u64,
 }
 
-/// Owns the writer thread and with it the file.
+/// Writes a history file from a dedicated thread.
 ///
-/// Dropping it without [`Recorder::close`] still writes what was recorded, but tells nobody whether
-/// that worked.
+/// Dropping the recorder without calling [`Recorder::close`] still writes all recorded events, but
+/// ignores errors.
 pub struct Recorder {
     handle: RecorderHandle,
     failed: watch::Receiver<Option<String>>,
@@ -69,10 +70,10 @@ impl Recorder {
         Recorder::onto(Box::new(file), header, clock, None)
     }
 
-    /// The same with a tap, through which everything that is recorded flows on.
+    /// Like [`Recorder::create`], but also forwards operations to `tap` for online checking.
     ///
     /// # Errors
-    /// As [`Recorder::create`].
+    /// The same as for [`Recorder::create`].
     pub fn create_tapped(
         path: &Path,
         header: &Header,
@@ -106,23 +107,23 @@ impl Recorder {
         Ok(Recorder { handle, failed, writer: Some(thread) })
     }
 
-    /// A handle for one client, nemesis or watcher.
+    /// Returns a new handle for a client, nemesis or watcher to record events with.
     pub fn handle(&self) -> RecorderHandle {
         self.handle.clone()
     }
 
-    /// Turns to the reason when the first write fails (disk full). From then on nothing is written,
-    /// so that the file ends with at most one cut line, and no operation begins any more: the run
-    /// must end, and its prefix can be judged.
+    /// Returns a channel that receives the error message of the first failed write (a full disk,
+    /// for example). After that nothing is written and no operation starts, so the file ends with
+    /// at most one truncated line. The run must end, but its history can still be checked.
     pub fn failed(&self) -> watch::Receiver<Option<String>> {
         self.failed.clone()
     }
 
-    /// Writes everything that was recorded before this call and makes it durable. Blocks; handles that
-    /// outlive it record nothing.
+    /// Writes and syncs all events recorded so far, blocking until done. Remaining handles record
+    /// nothing afterwards.
     ///
     /// # Errors
-    /// The first write that failed, or the sync.
+    /// If any write or the final sync failed.
     pub fn close(mut self) -> io::Result<Recorded> {
         self.finish().expect("only closing and dropping take the writer, and each happens once")
     }
@@ -139,7 +140,7 @@ impl Recorder {
 
 impl Drop for Recorder {
     fn drop(&mut self) {
-        // Somebody who did not close it is already on the way out with an error of his own.
+        // A caller that did not call `close` is already handling another error.
         let _ = self.finish();
     }
 }

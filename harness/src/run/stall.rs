@@ -1,8 +1,8 @@
-//! The stall meter: was the harness itself scheduled?
+//! Measures scheduling stalls of the harness itself.
 //!
-//! A thread of its own wakes every 10 ms and measures by how much it is late. On a starved or
-//! suspended machine any store looks dead, so the judge believes no finding about liveness while
-//! this meter was late (docs/verdicts.md).
+//! A dedicated thread wakes every 10 ms and measures how late it is. On a starved or suspended
+//! machine every store looks dead, so the checker disregards liveness findings during a stall
+//! (docs/verdicts.md).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,14 +15,14 @@ use crate::run::record::RecorderHandle;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// Pause between two ticks: short against the lateness that matters.
+/// Interval between ticks; short compared with the stalls that matter.
 const TICK_NS: u64 = 10 * NS_PER_MS;
 
-/// A stall from which on liveness is not judged. It is recorded at once, so that a killed harness
-/// leaves it in the history, too.
+/// Stall length from which liveness is not checked. Such a stall is recorded immediately, so that
+/// it is in the history even if the harness is killed.
 const RECORD_AT_ONCE_NS: u64 = 200 * NS_PER_MS;
 
-/// Measures stalls until it is stopped.
+/// Measures scheduling stalls of the harness and records them in the history.
 pub struct StallMeter {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
@@ -31,7 +31,7 @@ pub struct StallMeter {
 
 #[derive(Default)]
 struct Shared {
-    /// The worst lateness that stands in no finding yet.
+    /// The longest stall that has not been recorded yet.
     worst_ns: AtomicU64,
     stop: AtomicBool,
 }
@@ -44,10 +44,10 @@ impl Shared {
 }
 
 impl StallMeter {
-    /// Starts the ticker.
+    /// Starts the measuring thread.
     ///
     /// # Errors
-    /// If the system gives no more threads.
+    /// If the thread cannot be spawned.
     pub fn start(history: RecorderHandle) -> std::io::Result<StallMeter> {
         let shared = Arc::<Shared>::default();
         let ticker = Ticker { shared: Arc::clone(&shared), history: history.clone() };
@@ -56,13 +56,13 @@ impl StallMeter {
         Ok(StallMeter { shared, thread: Some(thread), history })
     }
 
-    /// Records the worst lateness of the phase that ends now, also when it is 0: that the meter ran
-    /// is what makes liveness judgeable.
+    /// Records the longest stall of the phase that just ended, even if it is 0: the checker needs
+    /// evidence that the meter ran before it checks liveness.
     pub fn phase_ends(&self) {
         self.shared.record(&self.history);
     }
 
-    /// Ends the ticker and records the rest.
+    /// Stops the thread and records the longest stall since the last record.
     pub fn stop(mut self) {
         self.end();
         self.shared.record(&self.history);
@@ -72,7 +72,7 @@ impl StallMeter {
         let Some(thread) = self.thread.take() else { return };
         self.shared.stop.store(true, Ordering::Relaxed);
         thread.thread().unpark();
-        // It only ever panics if its history does, which has its own way to say so.
+        // The thread can only panic inside the recorder, which reports its own failures.
         let _ = thread.join();
     }
 }
@@ -94,7 +94,7 @@ impl Ticker {
         let mut ticks = Ticks::begin(clock.now_ns());
         while !self.shared.stop.load(Ordering::Relaxed) {
             match ticks.look(clock.now_ns()) {
-                // May return early; the loop looks again.
+                // May wake early; the loop then polls again.
                 Look::Early { wait_ns } => std::thread::park_timeout(Duration::from_nanos(wait_ns)),
                 Look::Due { late_ns } => {
                     self.shared.worst_ns.fetch_max(late_ns, Ordering::Relaxed);
@@ -107,12 +107,12 @@ impl Ticker {
     }
 }
 
-/// The rhythm, without a clock of its own.
+/// The time of the next tick. The caller supplies the clock.
 struct Ticks {
     due_ns: u64,
 }
 
-/// What a look at the clock means.
+/// Whether the next tick is due.
 #[derive(Debug, PartialEq, Eq)]
 enum Look {
     Early { wait_ns: u64 },
@@ -129,7 +129,7 @@ impl Ticks {
             return Look::Early { wait_ns: self.due_ns - now_ns };
         }
         let late_ns = now_ns - self.due_ns;
-        // From now, not from when it was due: one stall is measured once.
+        // Schedule from the current time, not the due time, so that a stall is counted only once.
         self.due_ns = now_ns + TICK_NS;
         Look::Due { late_ns }
     }

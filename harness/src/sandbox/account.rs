@@ -1,4 +1,4 @@
-//! The user of a container: named by its image, found in the image's own files.
+//! Resolves a container image's `USER` setting against the image's own account files.
 
 use std::fs;
 use std::path::PathBuf;
@@ -9,21 +9,21 @@ use nix::unistd::{Gid, Uid};
 use super::user;
 use crate::image::has_other_users;
 
-/// A user with its groups.
+/// The user and groups that a container's process runs as.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Account {
     uid: u32,
     gid: u32,
-    /// Further groups.
+    /// Supplementary groups.
     groups: Vec<u32>,
     pub(super) home: PathBuf,
 }
 
 impl Account {
-    /// Looks a user up in `/etc/passwd` and `/etc/group`.
+    /// Resolves a `user[:group]` specification using `/etc/passwd` and `/etc/group`.
     ///
     /// # Errors
-    /// If the image names a user that it does not have.
+    /// If the image does not define the named user or group.
     pub(super) fn find(named: &str) -> Result<Account> {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
         Account::among(named, &read("/etc/passwd"), &read("/etc/group"))
@@ -71,14 +71,14 @@ impl Account {
         })
     }
 
-    /// Makes this process the user's, with its rights.
+    /// Switches the calling process to this user and its groups.
     pub(super) fn become_it(&self) -> Result<()> {
         if !has_other_users() {
-            // Whatever its number, it is the one that there is.
+            // Only one host user is mapped, so present that user under the requested ID.
             return if self.uid == 0 { Ok(()) } else { user::become_id(self.uid, self.gid) };
         }
         let (uid, gid) = (Uid::from_raw(self.uid), Gid::from_raw(self.gid));
-        // Programs open `/dev/stdout` again, which only its owner can.
+        // Programs reopen `/dev/stdout`, which only its owner may do.
         let _ = nix::unistd::fchown(std::io::stdout(), Some(uid), Some(gid));
         let _ = nix::unistd::fchown(std::io::stderr(), Some(uid), Some(gid));
         let groups: Vec<Gid> =

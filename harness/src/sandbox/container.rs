@@ -1,19 +1,17 @@
-//! A node that runs from a container image: the image's files below, read-only, and what the node
-//! writes above them.
+//! Runs a node from a container image, on an overlay of the read-only image and a writable layer.
 //!
 //! ```text
-//!  /            overlay: files of the image (cache) ◄─ what the node writes (its folder of the run)
-//!  /DATA        bound from the node's data folder, which is the disk that faults reach
-//!  /run         fresh at each start, with what the image has there
-//!  /dev, /proc, /sys, /etc/hosts, /etc/resolv.conf   those of any node
+//!  /            overlay: the cached image, below a writable layer in the run directory
+//!  /DATA        bind mount of the node's data directory, which disk faults affect
+//!  /run         a fresh tmpfs at each start, filled from the image
+//!  /dev, /proc, /sys, /etc/hosts, /etc/resolv.conf   as for any other node
 //! ```
 //!
-//! The main decision: only data folders lie on a disk of ours. The kernel refuses an overlay whose
-//! upper folder is a FUSE file system. The decision not taken was a copy of the whole image on that
-//! disk, for each node and at each run.
+//! Only data directories are on the FUSE disk. The kernel does not accept FUSE as an overlay's
+//! upper layer, and the alternative would be to copy the whole image for every node in every run.
 //!
-//! The node's init builds the tree. What it starts makes that tree its root, becomes the image's user,
-//! and turns into the image's program.
+//! The node's init process mounts the root file system. Its child then pivots into it, switches to
+//! the image's user and executes the image's program.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -40,24 +38,24 @@ use super::user::{self, sync_tree};
 use crate::codec;
 use crate::image::tree::Tree;
 
-/// The command of `squall` that turns into the image's program.
+/// The `squall` subcommand that executes the image's program.
 const VERB: &str = "__container";
 
-/// Where the tree is built, in the node's own temporary file system.
+/// Staging directory for the container's mounts, on the node's private tmpfs.
 const PLACE: &str = "/run/squall/image";
 
-/// Where an image finds folders of the host, such as that of the cluster file.
+/// Directory in the container under which host directories, such as the cluster file's, appear.
 pub(crate) const SHARED: &str = "/run/squall";
 
-/// The folder of a node, beside its data, for what it writes elsewhere.
+/// Name of the node's subdirectory that holds the container's writable layer.
 pub(crate) const WRITTEN: &str = "written";
 
-/// Where the files are in such a folder.
+/// Returns the overlay's upper directory within a node's writable layer directory.
 pub(crate) fn above(written: &Path) -> PathBuf {
     written.join("upper")
 }
 
-/// What root may do in a container, as Docker has it.
+/// The capabilities of root in a container; the same as Docker's defaults.
 const RIGHTS: CapabilitySet = CapabilitySet::CHOWN
     .union(CapabilitySet::DAC_OVERRIDE)
     .union(CapabilitySet::FSETID)
@@ -73,39 +71,39 @@ const RIGHTS: CapabilitySet = CapabilitySet::CHOWN
     .union(CapabilitySet::KILL)
     .union(CapabilitySet::AUDIT_WRITE);
 
-/// How a node runs from an image; travels as JSON in its command.
+/// Settings for running a node from an image, passed as a JSON command-line argument.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Container {
-    /// The files of the image.
+    /// Directory of the unpacked image.
     pub(crate) files: PathBuf,
-    /// A folder for what the node writes elsewhere than in its data folders.
+    /// Directory for the writable layer, which takes all writes outside the volumes.
     pub(crate) written: PathBuf,
-    /// The node's data folder.
+    /// The node's data directory.
     pub(crate) data: PathBuf,
-    /// The folders of the image that lie in it.
+    /// Container paths that are stored in the data directory.
     pub(crate) volumes: Vec<PathBuf>,
-    /// A file that says that they hold what the image has there.
+    /// Marker file that exists once the volumes have been initialised from the image.
     pub(crate) begun: PathBuf,
-    /// Folders of the host, and their names below [`SHARED`].
+    /// Host directories to mount, by their name under [`SHARED_DIR`].
     pub(crate) shared: BTreeMap<String, PathBuf>,
-    /// The environment that the image wants.
+    /// Environment variables that the image specifies.
     pub(crate) environment: BTreeMap<String, String>,
-    /// The user as the image names it.
+    /// The image's `user[:group]` setting.
     pub(crate) user: String,
-    /// The folder in which it starts.
+    /// Working directory in the container.
     pub(crate) folder: PathBuf,
     /// The program and its arguments.
     pub(crate) run: Vec<String>,
 }
 
 impl Container {
-    /// The command that runs it; the environment comes on top of the image's.
+    /// Returns the command that runs the container. `env` overrides the image's environment.
     pub(crate) fn command(&self, env: BTreeMap<String, String>) -> NodeCommand {
         let args = vec![VERB.to_owned(), codec::json(self)];
         NodeCommand { program: STARTER.into(), args, env }
     }
 
-    /// What a command runs, if it is a container.
+    /// Extracts the container settings from `command`; `None` if it does not run a container.
     pub(super) fn of(command: &NodeCommand) -> Result<Option<Container>> {
         match &command.args[..] {
             [verb, spec] if verb == VERB && command.program == Path::new(STARTER) => {
@@ -117,8 +115,8 @@ impl Container {
         }
     }
 
-    /// Builds its file tree, in the mount namespace of the node. `visible` is a file that its
-    /// processes must be able to open.
+    /// Mounts the container's root file system in the node's mount namespace. `clock_file` is made
+    /// visible at its own path.
     pub(super) fn build(&self, visible: Option<&Path>) -> Result<()> {
         let place = |name: &str| Path::new(PLACE).join(name);
         let [files, above, root] = ["files", "above", "root"].map(place);
@@ -138,7 +136,8 @@ impl Container {
             fs::create_dir_all(&folder)
                 .with_context(|| format!("cannot create {}", folder.display()))?;
         }
-        // Paths of the host may hold letters that mean something in the options.
+        // Use bind mounts, because host paths may contain characters that are special in overlay
+        // options.
         mount_bind(&self.files, &files).context("cannot bind-mount the image's files")?;
         mount_bind(&self.written, &above)
             .context("cannot bind-mount the container's writable layer")?;
@@ -154,7 +153,7 @@ impl Container {
              must not itself be on an overlay file system)",
         )?;
         let tree = Tree::open(&root, true)?;
-        // First, so that they begin with files of the image alone.
+        // Volumes come first, so that they are initialised only with the image's own files.
         self.bind_volumes(&tree)?;
         for path in ["/proc", "/dev", "/sys"] {
             mount_bind_recursive(path, at(&tree.make_all(inside(path))?))
@@ -184,8 +183,7 @@ impl Container {
         Ok(())
     }
 
-    /// A file system of its own on `/run`, where stale locks and sockets of a killed process would
-    /// be in the way.
+    /// Mounts a fresh tmpfs on `/run`, so that a killed process leaves no stale locks or sockets.
     fn refresh_run(&self, tree: &Tree, files: &Path) -> Result<()> {
         let run = tree.make_all(Path::new("run"))?;
         let flags = MountFlags::NOSUID | MountFlags::NODEV;
@@ -198,7 +196,8 @@ impl Container {
         Ok(())
     }
 
-    /// A data folder that is missing begins with what the image has there: an upgrade may bring one.
+    /// Bind-mounts the volumes from the data directory. A missing volume, such as one added by an
+    /// upgrade, is initialised from the image.
     fn bind_volumes(&self, tree: &Tree) -> Result<()> {
         let mut is_filled = false;
         for volume in &self.volumes {
@@ -223,7 +222,7 @@ impl Container {
         Ok(())
     }
 
-    /// Turns into the image's program; returns only with an error.
+    /// Executes the image's program. Returns only on error.
     fn run(self) -> Result<i32> {
         enter_root()?;
         let account = Account::find(&self.user)?;
@@ -239,7 +238,7 @@ impl Container {
         };
         let mut command = Command::new(program);
         command.args(words).env_clear().env("HOME", &account.home).envs(&self.environment);
-        // Those that the host has are not the image's.
+        // These variables describe the host, so do not pass them to the container.
         let own = |(name, _): &(OsString, OsString)| {
             !["HOME", "PATH", "LANG"].iter().any(|it| name == it)
         };
@@ -255,50 +254,50 @@ impl Container {
     }
 }
 
-/// Turns into the program of a container (`squall __container`); returns only with an error.
+/// Executes a container's program (`squall __container`). Returns only on error.
 ///
 /// # Errors
-/// Names the step that failed.
+/// The error names the step that failed.
 pub(crate) fn enter_and_run(spec: &str) -> Result<i32> {
     codec::from_json::<Container>(spec)
         .context("cannot parse the container's launch settings")?
         .run()
 }
 
-/// Makes the tree the root of this process and of all that it starts; nothing leads out of it.
+/// Makes the container's file system the root of this process and detaches the old root.
 fn enter_root() -> Result<()> {
     nix::sched::unshare(CloneFlags::CLONE_NEWNS).context("cannot create a mount namespace")?;
     mount_change("/", MountPropagationFlags::REC | MountPropagationFlags::PRIVATE)
         .context("cannot make the mount tree private")?;
     std::env::set_current_dir(Path::new(PLACE).join("root"))
         .context("cannot change to the image's root directory")?;
-    // The old root then lies on the new one, and is taken away from there (pivot_root(2)).
+    // This stacks the old root on top of the new one, from where it is unmounted (pivot_root(2)).
     nix::unistd::pivot_root(".", ".").context("cannot make the image the root file system")?;
     unmount(".", UnmountFlags::DETACH).context("cannot unmount the old root file system")?;
     std::env::set_current_dir("/").context("cannot change to the new root directory")
 }
 
-/// Gives up what root may not do in a container. What starts next has only the rest.
+/// Drops all capabilities but `CONTAINER_CAPABILITIES` from the bounding set.
 fn leave_rights() {
     for right in (CapabilitySet::all() - RIGHTS).iter() {
-        // One that this kernel does not know is not there.
+        // Ignore capabilities that this kernel does not know.
         let _ = rustix::thread::remove_capability_from_bounding_set(right);
     }
 }
 
-/// A path of the image, below its root.
+/// Converts an absolute container path to one relative to the container's root.
 fn inside(path: &(impl AsRef<Path> + ?Sized)) -> &Path {
     let path = path.as_ref();
     path.strip_prefix("/").unwrap_or(path)
 }
 
-/// An open file as a path.
+/// Returns the `/proc/self/fd` path of an open file.
 fn at(file: &OwnedFd) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
-/// Copies what is in a folder, with owners, modes and times, and the folder's own. Pipes, sockets and
-/// devices are left out.
+/// Recursively copies a directory's contents, preserving owners, modes and file modification times.
+/// Skips pipes, sockets and devices.
 fn copy(from: &Path, to: &Path) -> Result<()> {
     let about = |path: &Path, data: &fs::Metadata| -> std::io::Result<()> {
         lchown(path, Some(data.uid()), Some(data.gid()))?;

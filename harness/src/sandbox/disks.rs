@@ -1,13 +1,14 @@
-//! The disks of the nodes, where a run has faults of disks: served out here, mounted by each node's
-//! init and by nobody else.
+//! The nodes' FUSE disks, used for disk faults. The harness serves them, and each node's init
+//! process mounts its own.
 //!
 //! ```text
-//!  __init: opens /dev/fuse, mounts it on the data folder ── the descriptor, through a socket ──► a thread here serves it
+//!  __init: opens /dev/fuse, mounts the data directory ── descriptor over a socket ──► server thread
 //! ```
 //!
-//! What is mounted exists in the node's mount namespace alone, so nothing of the harness can wait
-//! for itself, and it goes with the node's last process. Out here the same folder holds the mirror
-//! of what the node has on its disk. A stopped or dead node stops no server.
+//! The mount exists only in the node's mount namespace, so the harness cannot deadlock on its own
+//! file system, and the mount disappears with the node's last process. In the harness, the same
+//! directory holds a mirror of the disk's contents. Stopping or killing a node does not stop its
+//! server.
 
 use std::io::{IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -28,32 +29,29 @@ use squall_nemeses::disk::{self, Caching, Disk, Rules, Served};
 use squall_nemeses::syscalls;
 use tracing::warn;
 
-/// How long an old mount may take to go after its node's last process: it writes back what was
-/// mapped.
+/// How long a previous mount may linger after its node exits, while writing back mapped pages.
 const OLD_MOUNT_BOUND: Duration = Duration::from_secs(5);
-/// Between two looks at an old mount.
 const LOOK_PAUSE: Duration = Duration::from_millis(1);
 
-/// What a node's init needs to mount its disk.
+/// The paths that a node's init process needs to mount its FUSE disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Door {
-    /// The socket through which the server takes the device.
+    /// The socket over which the FUSE device is sent to the disk server.
     pub socket: PathBuf,
-    /// The folder to mount on.
+    /// The mount point.
     pub folder: PathBuf,
 }
 
-/// A device and a way to its server, held from before the node's tree is closed until it is
-/// mounted.
+/// An open FUSE device and server connection, held while the node's mount tree is being built.
 pub(super) struct Mounting<'a> {
     door: &'a Door,
     device: OwnedFd,
     server: UnixStream,
 }
 
-/// Why nodes can have no disks of ours here, if that is so; by trying. A sandbox has the rights of
-/// whoever starts it.
+/// Tries to open the FUSE device and returns why disks are unavailable, if they are. The result
+/// also holds in a sandbox, which has its creator's permissions.
 pub fn refusal() -> Option<String> {
     let refused = disk::open_device().err()?;
     Some(format!(
@@ -62,17 +60,17 @@ pub fn refusal() -> Option<String> {
     ))
 }
 
-/// The disks of all nodes.
+/// The FUSE disks of all nodes in a run.
 pub struct Disks {
     nodes: LiteMap<String, (Disk, Door)>,
 }
 
 impl Disks {
-    /// Makes a disk for every node: `(name, folder for its bytes, data folder)`. `sockets` is a
-    /// folder of our own.
+    /// Creates a disk and its server thread for each `(node, object directory, data directory)`.
+    /// `sockets` is a private directory for the servers' sockets.
     ///
     /// # Errors
-    /// If a folder or a socket cannot be had.
+    /// If a directory, socket or thread cannot be created.
     pub fn open(
         nodes: &[(String, PathBuf, PathBuf)],
         sockets: &Path,
@@ -95,18 +93,18 @@ impl Disks {
         Ok(Disks { nodes: nodes.iter().map(open).collect::<Result<_>>()? })
     }
 
-    /// A node's disk.
+    /// Returns the disk of `node`, or `None` for an unknown node.
     pub fn disk(&self, node: &str) -> Option<&Disk> {
         self.nodes.get(node).map(|(disk, _)| disk)
     }
 
-    /// What a node's init needs.
+    /// Returns the paths with which `node` mounts its disk, or `None` for an unknown node.
     pub fn door(&self, node: &str) -> Option<&Door> {
         self.nodes.get(node).map(|(_, door)| door)
     }
 }
 
-/// Serves one mount of a node after the other.
+/// Serves a node's successive mounts, one per start of the node.
 fn serve_all(node: &str, disk: &Disk, listener: &UnixListener) {
     let mut last: Option<Served> = None;
     for caller in listener.incoming() {
@@ -128,7 +126,7 @@ fn serve_all(node: &str, disk: &Disk, listener: &UnixListener) {
         });
         match served {
             Ok(served) => last = Some(served),
-            // The device is closed with this, so the node's disk fails instead of waiting for ever.
+            // The device is closed by now, so the node's I/O fails instead of hanging.
             Err(error) => {
                 warn!(node, error = format!("{error:#}"), "cannot serve the node's FUSE disk")
             }
@@ -136,7 +134,7 @@ fn serve_all(node: &str, disk: &Disk, listener: &UnixListener) {
     }
 }
 
-/// Two mounts at once would be two caches of the same bytes.
+/// Waits for the previous mount to end; two mounts would cache the same data independently.
 fn wait_until_over(served: Option<Served>) -> Result<()> {
     let Some(served) = served else { return Ok(()) };
     let deadline = Instant::now() + OLD_MOUNT_BOUND;
@@ -154,7 +152,8 @@ fn wait_until_over(served: Option<Served>) -> Result<()> {
 }
 
 impl<'a> Mounting<'a> {
-    /// First half, while `/dev` and the sandbox's `/run` can still be seen.
+    /// Opens the device and connects to the server, while `/dev` and the sandbox's `/run` are
+    /// visible.
     pub(super) fn begin(door: &'a Door) -> Result<Mounting<'a>> {
         Ok(Mounting {
             door,
@@ -164,9 +163,9 @@ impl<'a> Mounting<'a> {
         })
     }
 
-    /// Second half, in the finished tree. Whoever touches the folder waits until it is served. What
-    /// this thread starts from now on has its calls of `sync` answered by the server. `clock` is the
-    /// node's clock page, if it has one.
+    /// Mounts the disk in the finished mount tree; accesses block until the server takes over. The
+    /// server also handles the `sync` calls of processes that this thread starts later. `clock` is
+    /// the node's clock page, if it has one.
     pub(super) fn finish(self, clock: Option<&Path>) -> Result<()> {
         disk::mount(&self.device, &self.door.folder)?;
         let asked = self
@@ -174,10 +173,10 @@ impl<'a> Mounting<'a> {
             .try_clone()
             .context("cannot duplicate the connection to the FUSE disk server")?;
         whole::write_back_when_asked(asked, self.door.folder.clone())?;
-        // Without it the store still runs, and the server says what is missing.
+        // The store also runs without interception; the server logs a warning then.
         let calls = syscalls::intercept(clock, true).ok().flatten();
         let calls = calls.into_iter().flat_map(|calls| [calls.listener, calls.forward]);
-        // Our descriptors close here: were they kept, a server's end would not be the disk's.
+        // Sending closes our descriptors. If they stayed open, the mount would outlive its server.
         send(&self.server, [self.device].into_iter().chain(calls).collect())
     }
 }
@@ -197,7 +196,8 @@ fn send(through: &UnixStream, descriptors: Vec<OwnedFd>) -> Result<()> {
     Ok(())
 }
 
-/// The device and, if calls can be intercepted, their listener and the socket to forward them to.
+/// Receives the FUSE device and, if system calls can be intercepted, their listener and forwarding
+/// socket.
 fn receive(from: &UnixStream) -> Result<(OwnedFd, Option<OwnedFd>, Option<OwnedFd>)> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
     let mut buffer = RecvAncillaryBuffer::new(&mut space);

@@ -1,10 +1,10 @@
-//! The way in: from the user's shell to pid 1 of a sandbox.
+//! Creates a sandbox and starts its PID 1.
 //!
-//! [`Guardian::launch`] runs outside, [`enter`] is the process in between, and what [`enter`]
-//! starts is the inside. Outside and inside talk over the standard input and output of the chain:
-//! the outside writes `go` (ids are mapped) and later `stop` (ctrl-C); end of file means that the
-//! outside is dead. The process in between writes `unshared` or `refused`, the inside `held …` when
-//! it holds frozen nodes, and its last words.
+//! [`SandboxHandle::launch`] runs in the parent process, [`enter`] in an intermediate process, and
+//! the child of that is PID 1. They communicate over stdin and stdout. The parent writes `go` once
+//! IDs are mapped and `stop` on Ctrl-C; EOF means that it has died. The intermediate process writes
+//! `unshared` or `refused`. PID 1 writes `held …` when it has frozen the nodes, and an error
+//! message if it fails.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -21,14 +21,14 @@ use nix::unistd::{getegid, geteuid};
 use super::mounts::{self, Tree};
 use crate::supervise::{Ended, Signals, spawn_unblocked};
 
-/// Ids mapped for root: enough for every system account, and for databases that insist on a user of
-/// their own.
+/// Number of IDs mapped when running as root; enough for all system accounts, including those of
+/// databases that require their own user.
 const MAPPED_IDS: u64 = 65_536;
 
-/// First word of the line by which the inside tells that it holds frozen nodes.
+/// Prefix of the line with which the sandbox reports frozen nodes.
 const HELD: &str = "held ";
 
-/// Most that the inside may say, in bytes: the nodes it holds and an explanation.
+/// Limit on the sandbox's total output (frozen nodes and an error message).
 const SAID_BYTES_MAX: u64 = 1 << 20;
 
 /// Options for the process inside the sandbox that are not part of the plan
@@ -45,32 +45,33 @@ pub struct Orders {
     pub examine: bool,
 }
 
-/// The outside of a running sandbox.
+/// The parent process's handle to a running sandbox.
 pub struct Guardian {
     child: Child,
-    /// Kept open: its end tells the inside that we are dead.
+    /// The sandbox's stdin. EOF on it tells the sandbox that this process has died.
     lifeline: ChildStdin,
-    /// Reads what the inside says until it ends.
+    /// Thread that reads the sandbox's output and returns its error message.
     listener: JoinHandle<String>,
     signals: Signals,
 }
 
-/// How the inside ended.
+/// How a sandbox exited.
 pub struct Left {
-    /// Its status, and whether it was asked to stop.
+    /// The exit status, and whether a stop was requested.
     pub ended: Ended,
-    /// What it said last: why it failed.
+    /// The sandbox's final error message; empty if there was none.
     pub last_words: String,
 }
 
 impl Guardian {
-    /// Starts `squall __inside FOLDER` as pid 1 of fresh namespaces. The calling process must have
-    /// one thread only. With `hold_ms` in its orders the run stops at its first violation and holds
-    /// the frozen nodes; `on_held` is then called, from another thread, with what the inside says
-    /// about them and with the pid below which all of its processes are.
+    /// Starts `squall __inside DIR` as PID 1 of new namespaces. The caller must be single-threaded.
+    ///
+    /// If `args` sets `hold_ms`, the run freezes its nodes at the first violation. `on_held` is
+    /// then called on another thread with the sandbox's report and the PID at the root of its
+    /// process tree.
     ///
     /// # Errors
-    /// When no namespaces can be had; the text names what refuses and what to type.
+    /// If the namespaces cannot be created. The message gives the cause and a remedy.
     pub fn launch(folder: &Path, orders: &Orders, on_held: fn(&str, u32)) -> Result<Guardian> {
         let signals = Signals::take()?;
         let chain = match start(folder, orders, true)? {
@@ -100,25 +101,25 @@ impl Guardian {
         Ok(Guardian { child, lifeline, listener, signals })
     }
 
-    /// Waits for the inside to end. The first SIGINT, SIGTERM or SIGHUP asks it to stop, the second
-    /// kills it.
+    /// Waits for the sandbox to exit. The first SIGINT, SIGTERM or SIGHUP requests a stop, and the
+    /// second kills it.
     ///
     /// # Errors
-    /// Only if waiting itself fails.
+    /// If waiting for the process fails.
     pub fn wait(mut self) -> Result<Left> {
         let lifeline = &mut self.lifeline;
         let ended = self.signals.wait_for(&mut self.child, |_| {
-            // A broken pipe means that the inside is ending by itself.
+            // A broken pipe means that the sandbox is already exiting.
             let _ = lifeline.write_all(b"stop\n");
         })?;
-        // Nobody holds the other end of its pipe any more. A listener that panicked has told so.
+        // The pipe is closed, so the listener has finished. If it panicked, that has been reported.
         let last_words = self.listener.join().unwrap_or_default();
         Ok(Left { ended, last_words })
     }
 }
 
-/// Reads lines until the inside is gone. Its last words are those that tell of nothing else; a
-/// killed inside left none.
+/// Reads the sandbox's output until EOF. Returns the last line that is not a `held` report: the
+/// error message, or an empty string if there is none.
 fn listen(answers: BufReader<ChildStdout>, on_held: impl Fn(&str)) -> String {
     let mut last_words = String::new();
     for line in answers.take(SAID_BYTES_MAX).lines().map_while(Result::ok) {
@@ -130,7 +131,7 @@ fn listen(answers: BufReader<ChildStdout>, on_held: impl Fn(&str)) -> String {
     last_words.trim().to_owned()
 }
 
-/// The started process in between, and the pipes to it.
+/// The `squall __enter` process and its pipes.
 struct Chain {
     child: Child,
     lifeline: ChildStdin,
@@ -152,7 +153,8 @@ fn start(folder: &Path, orders: &Orders, user_namespace: bool) -> Result<Start> 
         .arg(folder)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
-        // A process group of its own: ctrl-C reaches us alone, and the nodes learn of it in order.
+        // Use a separate process group, so that Ctrl-C reaches only the parent, which stops the run
+        // cleanly.
         .process_group(0);
     let mut child = spawn_unblocked(&mut command).context("cannot start the sandbox process")?;
     let mut lifeline = child.stdin.take().expect("stdin was asked to be a pipe");
@@ -187,8 +189,8 @@ impl Orders {
     }
 }
 
-/// Maps ids 0–65535 of the child's user namespace to the same ids here; only a process outside may
-/// map more than its own.
+/// Identity-maps IDs 0–65535 in the child's user namespace. Only a process outside the namespace
+/// may map more than its own ID.
 fn map_root_ids(pid: u32) -> Result<()> {
     for map in ["uid_map", "gid_map"] {
         let own = fs::read_to_string(format!("/proc/self/{map}"))
@@ -199,8 +201,8 @@ fn map_root_ids(pid: u32) -> Result<()> {
     Ok(())
 }
 
-/// A map of the ids of a namespace to themselves. The kernel wants each of its ranges on a line of its
-/// own.
+/// Builds an identity map for the ID ranges in `own_map`, one line per range as the kernel
+/// requires.
 fn same_ids(own: &str) -> String {
     let ranges = own.lines().filter_map(|line| {
         let mut fields = line.split_whitespace().map(str::parse::<u64>);
@@ -211,11 +213,11 @@ fn same_ids(own: &str) -> String {
     ranges.collect()
 }
 
-/// The process in between (`squall __enter`): unshares, waits until its ids are mapped, starts pid
-/// 1 and mirrors its end.
+/// Runs `squall __enter`: unshares the namespaces, waits for the ID mapping, starts PID 1 and
+/// propagates its exit status.
 ///
 /// # Errors
-/// When a step fails; a refused namespace is no error but the answer `refused` to the outside.
+/// If a step fails. A refused `unshare` is instead reported to the parent as `refused`.
 pub fn enter(folder: &Path, orders: &Orders, user_namespace: bool) -> Result<i32> {
     seal_descriptors().context("cannot mark inherited file descriptors close-on-exec")?;
     let mut flags = CloneFlags::CLONE_NEWNS
@@ -231,7 +233,7 @@ pub fn enter(folder: &Path, orders: &Orders, user_namespace: bool) -> Result<i32
         answer(&format!("refused unshare: {}", error.desc()))?;
         return Ok(1);
     }
-    // After unshare: becoming root of a new user namespace may clear the setting.
+    // Must follow `unshare`: becoming root of a new user namespace may clear the death signal.
     die_with_parent()?;
     if user_namespace && !uid.is_root() {
         let mapped = fs::write("/proc/self/setgroups", "deny")
@@ -244,7 +246,7 @@ pub fn enter(folder: &Path, orders: &Orders, user_namespace: bool) -> Result<i32
     }
     answer("unshared")?;
     if !heard_go() {
-        return Ok(1); // the outside died before it could map our ids
+        return Ok(1); // the parent died before mapping the IDs
     }
     let mut inside = Command::new("/proc/self/exe")
         .arg("__inside")
@@ -256,8 +258,8 @@ pub fn enter(folder: &Path, orders: &Orders, user_namespace: bool) -> Result<i32
     Ok(super::place::mirror(status))
 }
 
-/// Reads `go\n` byte by byte: what follows in the pipe (`stop`) belongs to pid 1, and a buffer
-/// would swallow it.
+/// Reads `go\n` unbuffered, because later input (`stop`) is meant for PID 1. Returns `false` on
+/// EOF.
 fn heard_go() -> bool {
     let mut byte = [0u8; 1];
     (0..3).all(|_| matches!(nix::unistd::read(std::io::stdin().as_fd(), &mut byte), Ok(1)))
@@ -272,8 +274,8 @@ fn answer(text: &str) -> Result<()> {
         .context("cannot respond to the process outside the sandbox")
 }
 
-/// Marks every descriptor but the standard three close-on-exec: what a careless parent left open (a
-/// CI's pipe, an editor's socket) must not reach a node through five generations.
+/// Marks all descriptors except stdin, stdout and stderr close-on-exec, so that inherited ones (a
+/// CI pipe, an editor's socket) do not leak into nodes.
 #[allow(unsafe_code, reason = "no safe wrapper exists for close_range(2)")]
 fn seal_descriptors() -> std::io::Result<()> {
     // SAFETY: with CLOSE_RANGE_CLOEXEC the call closes nothing and touches no memory; it only sets
@@ -283,32 +285,32 @@ fn seal_descriptors() -> std::io::Result<()> {
     if result == 0 { Ok(()) } else { Err(std::io::Error::last_os_error()) }
 }
 
-/// Makes the kernel kill this process when the one that started it dies.
+/// Makes the kernel kill this process when its parent dies (`PR_SET_PDEATHSIG`).
 ///
 /// # Errors
-/// If the kernel refuses, which it does not.
+/// If `prctl` fails, which is not expected.
 pub fn die_with_parent() -> Result<()> {
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))
         .context("cannot set the parent death signal")
 }
 
-/// Tells the outside why the inside fails; one line.
+/// Sends the sandbox's fatal error message to the parent process, as a single line.
 pub fn say_last_words(words: &str) {
-    // An outside that is gone needs no explanation.
+    // If the parent is gone, the message is not needed.
     let _ = answer(&words.replace('\n', " "));
 }
 
-/// Tells the outside that frozen nodes are held; `held` says which, on one line.
+/// Tells the parent process that the nodes are frozen. `held` is their one-line description.
 pub fn say_held(held: &str) {
-    // An outside that is gone ends us by other means.
+    // If the parent is gone, this process is about to be killed anyway.
     let _ = answer(&format!("{HELD}{held}"));
 }
 
-/// First steps of pid 1 (`squall __inside`), before it starts a thread: dies with its parent and
-/// closes the file tree but for the run folder and what is to stay `open`.
+/// Initialises the sandbox's PID 1 (`squall __inside`) before it starts any thread. Sets the parent
+/// death signal and makes the file system read-only except for `run_dir` and `writable_dirs`.
 ///
 /// # Errors
-/// Names the step that failed.
+/// The error names the step that failed.
 pub fn settle(folder: &Path, binaries: &[PathBuf], open: &[PathBuf]) -> Result<()> {
     die_with_parent()?;
     let squall = fs::read_link("/proc/self/exe").context("cannot locate the running executable")?;

@@ -1,13 +1,12 @@
-//! The control groups of a run: the one thing that it makes on the host, because they have no
-//! private form.
+//! Manages a run's cgroups, which have to be created on the host because they cannot be private to
+//! a namespace.
 //!
-//! `/sys` is read-only inside, and whoever makes a group must see to it that it goes away. So a
-//! process of its own keeps them: it makes them before the sandbox, says where they are, and
-//! removes them when the controller is gone, by its end or by SIGKILL. It is no child of the
-//! sandbox and dies with nobody; if it was killed as well, the next run that makes groups removes
-//! what it left.
+//! `/sys` is read-only in the sandbox, and cgroups must be removed explicitly. A separate keeper
+//! process therefore creates them before the sandbox starts, reports their paths, and removes them
+//! when the main process exits or is killed. The keeper has no parent death signal. If it is killed
+//! too, the next run that uses cgroups cleans up.
 //!
-//! A run none of whose faults needs a group makes none.
+//! No cgroups are created unless a fault needs them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -26,44 +25,43 @@ use crate::codec;
 use crate::parse::fault::fault_info;
 use crate::supervise::spawn_unblocked;
 
-/// How long the groups of a dead sandbox may stay in use: the kernel needs a tenth of a second for
-/// all of its processes on a loaded machine.
+/// Timeout for a dead sandbox's cgroups to become empty, which takes about 100 ms under load.
 const REMOVE_BOUND: Duration = Duration::from_secs(20);
 
-/// What the outside gives to the inside; travels as JSON in an argument.
+/// Host resources that the parent process provides to the sandbox, passed as a JSON argument.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Provided {
-    /// The run's groups.
+    /// The run's cgroups.
     pub groups: Groups,
-    /// Kinds of faults that this machine cannot do, and why: the schedule is played without them.
+    /// Fault kinds that this machine cannot inject, with reasons. The schedule runs without them.
     pub left_out: BTreeMap<String, String>,
-    /// Why no node can have a disk of ours, if one is needed and cannot be had.
+    /// Why FUSE disks are unavailable, if the plan needs them and they are.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub no_disks: Option<String>,
 }
 
 impl Provided {
-    /// The folders that must be writable inside.
+    /// Returns the cgroup directories, which must be writable in the sandbox.
     pub fn folders(&self) -> Vec<PathBuf> {
         self.groups.folders.values().map(|folder| folder.path.clone()).collect()
     }
 }
 
-/// The process that keeps the groups of a run, seen from the controller.
+/// Handle to the process that creates and removes a run's cgroups.
 pub struct Keeper {
     child: Child,
-    /// Its end tells the keeper that we are gone.
+    /// The keeper's stdin. Closing it makes the keeper remove the cgroups.
     lifeline: ChildStdin,
     provided: Provided,
 }
 
 impl Keeper {
-    /// Starts the keeper of a run's groups, if any of these kinds of faults needs one.
+    /// Starts the keeper process, or returns `None` if none of the fault `kinds` needs a cgroup.
     ///
     /// # Errors
-    /// If it cannot be started or does not answer; a machine that refuses is no error, see
-    /// [`Keeper::provided`].
+    /// If the process cannot be started or does not respond. Unavailable cgroups are not an error;
+    /// see [`CgroupKeeper::provided`].
     pub fn start(kinds: &BTreeSet<&str>, run: &str) -> Result<Option<Keeper>> {
         let needed: BTreeMap<&str, Controller> =
             sorting::map(kinds.iter().filter_map(|&kind| Some((kind, controller(kind)?))));
@@ -75,7 +73,8 @@ impl Keeper {
             .args(["__groups", run])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            // A process group of its own: ctrl-C must not end it before the sandbox.
+            // Use a separate process group, so that Ctrl-C does not end the keeper before the
+            // sandbox.
             .process_group(0);
         let mut child = spawn_unblocked(&mut command)
             .context("cannot start the process that manages the run's cgroups")?;
@@ -105,15 +104,15 @@ impl Keeper {
         }))
     }
 
-    /// What there is.
+    /// Returns the created cgroups and the fault kinds for which none could be created.
     pub fn provided(&self) -> &Provided {
         &self.provided
     }
 
-    /// Waits until the groups are removed; nothing may run in them any more.
+    /// Removes the cgroups, which must be empty by now, and waits for the keeper to exit.
     ///
     /// # Errors
-    /// If one is still there.
+    /// If a cgroup could not be removed.
     pub fn end(mut self) -> Result<()> {
         drop(self.lifeline);
         let status = self
@@ -129,45 +128,45 @@ impl Keeper {
     }
 }
 
-/// The controller that a kind of fault needs.
+/// Returns the cgroup controller that a fault kind needs, if any.
 fn controller(kind: &str) -> Option<Controller> {
     fault_info(kind).ok()?.controller()
 }
 
-/// The keeper itself (`squall __groups RUN`).
+/// Runs the keeper process (`squall __groups RUN`).
 ///
 /// # Errors
-/// If the groups cannot be told of, or not removed.
+/// If the cgroup hierarchy cannot be found or the cgroups cannot be removed.
 pub fn keep(run: &str) -> Result<i32> {
     let groups = Groups::create(run).context("cannot locate the cgroup hierarchy")?;
     let said = codec::json(&groups);
     let mut stdout = std::io::stdout().lock();
-    // A controller that is gone already is seen right below.
+    // If the parent is already gone, the read below returns at once.
     let _ = writeln!(stdout, "{said}").and_then(|()| stdout.flush());
-    // Ends when nobody holds the other end any more, whatever the reason.
+    // Blocks until the parent closes the pipe or dies.
     let _ = std::io::stdin().read_to_end(&mut Vec::new());
     groups.remove(REMOVE_BOUND)?;
     Ok(0)
 }
 
-/// A process that burns in a node's group and prints how much time it got, in microseconds.
+/// Returns a command that spins in a node's cgroup and prints the CPU time it got, in microseconds.
 pub fn burner(group: &NodeGroup) -> Command {
     let mut command = Command::new(SQUALL);
     command.env_clear().arg("__burn").args(group.doors());
     command
 }
 
-/// A process that takes memory in a node's group until it is killed.
+/// Returns a command that allocates memory in a node's cgroup until it is killed.
 pub fn hog(group: &NodeGroup, bytes: u64) -> Command {
     let mut command = Command::new(SQUALL);
     command.env_clear().arg("__hog").arg(bytes.to_string()).args(group.doors());
     command
 }
 
-/// The burner itself (`squall __burn DOOR…`).
+/// Runs the CPU burner (`squall __burn`) and returns the CPU time it got, in microseconds.
 ///
 /// # Errors
-/// If it cannot join the group.
+/// If the process cannot join the cgroup.
 pub fn burn(doors: &[PathBuf]) -> Result<u64> {
     let got = load::burn(doors, load::BURN)?;
     Ok(u64::try_from(got.as_micros()).unwrap_or(u64::MAX))

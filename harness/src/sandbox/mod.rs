@@ -1,23 +1,23 @@
-//! The sandbox: namespaces in which a run can do what it likes and from which nothing can leak.
+//! The sandbox: Linux namespaces that isolate a run from the host.
 //!
-//! Three processes stand between a user's shell and a node, each with one task:
+//! A chain of processes leads from the user's shell to each node:
 //!
 //! ```text
-//! squall run          outside: waits, forwards ctrl-C, judges afterwards          (this is what a user sees and kills)
-//!  └ squall __enter   makes the namespaces, gets its ids mapped, starts pid 1     (enter.rs)
-//!     └ squall __inside   pid 1 of the sandbox: network, clients, nemesis         (mounts.rs, network.rs, ../run)
-//!        └ squall __launch    joins the node's network, makes its pid namespace    (place.rs)
-//!           └ squall __init   pid 1 of the node: mounts, hostname, reaping         (place.rs)
+//! squall run          outside the sandbox: forwards Ctrl-C, checks the history afterwards
+//!  └ squall __enter   creates the namespaces, maps IDs, starts PID 1             (enter.rs)
+//!     └ squall __inside   PID 1 of the sandbox: network, clients, nemesis        (mounts.rs, network.rs, ../run)
+//!        └ squall __launch    joins the node's network, creates its PID namespace (launch.rs)
+//!           └ squall __init   PID 1 of the node: mounts, hostname, reaping       (launch.rs)
 //!              └ the node                                                        (user.rs, container.rs)
 //! ```
 //!
-//! Every link of the chain dies with the one above it: `PR_SET_PDEATHSIG`, and a pipe whose end is
-//! polled for the moment before that call. The death of pid 1 makes the kernel kill whatever is
-//! left in its namespace, and the last process takes links, rules and mounts with it. Re-executing
-//! instead of forking keeps every step in safe Rust and single-threaded, which `unshare` needs.
+//! Each process dies with its parent through `PR_SET_PDEATHSIG`; a pipe covers the window before
+//! that call. When PID 1 dies, the kernel kills the rest of its namespace, and links, firewall
+//! rules and mounts vanish with the last process. Re-executing instead of forking keeps every step
+//! in safe Rust and single-threaded, which `unshare` requires.
 //!
-//! Nothing of a run exists on the host but its folder and, if one of its faults needs them, control
-//! groups, which a process beside this chain keeps and removes (groups.rs).
+//! On the host, a run creates only its directory and, if a fault needs them, cgroups, which a
+//! separate process creates and removes (groups.rs).
 
 mod account;
 pub(crate) mod container;

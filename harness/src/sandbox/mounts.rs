@@ -1,8 +1,9 @@
-//! The file tree inside: everything read-only but the run folder and fresh temporary file systems.
+//! Builds the sandbox's mount tree: everything is read-only except the run directory and fresh
+//! tmpfs mounts.
 //!
-//! What must stay reachable is opened as a detached tree before the temporary file systems cover
-//! it, and attached again at its own path afterwards; so the run folder and the binaries may lie
-//! under `/tmp` and every path means the same inside and outside.
+//! Paths that must stay reachable are cloned as detached mounts before a tmpfs hides them, and
+//! reattached afterwards. The run directory and binaries may therefore be under `/tmp`, and paths
+//! are the same inside and outside the sandbox.
 
 use std::collections::BTreeSet;
 use std::ffi::CString;
@@ -20,46 +21,46 @@ use squall_checker::sorting;
 
 use super::shown::scratch_of;
 
-/// Where the running binary is inside. A copy: what is bound can be mounted again only as long as
-/// its file has a name, and a rebuild during the run takes that away.
+/// Path of the `squall` binary in the sandbox. It is a copy, because a bind mount cannot be cloned
+/// once its file is unlinked, as happens in a rebuild during the run.
 pub(super) const SQUALL: &str = "/run/squall/squall";
 
-/// The same program under the name of one that only starts others: faults of clocks follow those.
+/// A hard link to the binary whose name marks it as a launcher, which clock faults trace through.
 pub(super) const STARTER: &str = "/run/squall/squall-start";
 
-/// Private temporary file systems: processes of different nodes must not meet there, and none may
-/// write to the host's.
+/// Directories that get a private tmpfs, so that nodes share them with neither each other nor the
+/// host.
 pub(super) const SCRATCH: [&str; 3] = ["/tmp", "/run", "/dev/shm"];
 
-/// Devices that programs expect and that hold nothing of the host.
+/// Devices that programs expect and that expose nothing about the host.
 const DEVICES: [&str; 5] = ["null", "zero", "full", "random", "urandom"];
 
-/// What to make of the file tree.
+/// Describes the mount tree of a sandbox or node.
 pub(super) struct Tree<'a> {
-    /// The one writable folder of the host.
+    /// The main writable host directory.
     pub(super) writable: &'a Path,
-    /// The binary to copy to [`SQUALL`].
+    /// The binary to copy to [`SQUALL_PATH`].
     pub(super) squall: &'a Path,
-    /// Further folders of the host that stay writable.
+    /// Additional host directories that stay writable.
     pub(super) open: &'a [PathBuf],
-    /// Further files and folders (programs of systems) that must stay reachable at their own paths;
-    /// folders are read-only.
+    /// Files and directories, such as the system's programs, that stay reachable at their own
+    /// paths, read-only.
     pub(super) files: &'a [PathBuf],
-    /// A folder that is writable now and shall be read-only but for `writable`.
+    /// A currently writable directory to make read-only, except for `writable`.
     pub(super) close: Option<&'a Path>,
-    /// Folders of [`SCRATCH`] that show these folders instead of a fresh file system.
+    /// Host directories to mount on entries of [`SCRATCH_DIRS`] instead of a fresh tmpfs.
     pub(super) kept: &'a [(&'static str, PathBuf)],
-    /// Whether `/dev` is left with [`DEVICES`] only. A read-only mount does not keep root from
-    /// writing to a device.
+    /// Whether `/dev` contains only [`DEVICES`]. A read-only mount does not stop root from writing
+    /// to a device.
     pub(super) bare_devices: bool,
 }
 
-/// Makes the calling process's mount namespace private and read-only as [`Tree`] says, with a fresh
-/// `/proc` for its pid namespace.
+/// Makes the caller's mount namespace private and read-only as `spec` describes, with a fresh
+/// `/proc` for its PID namespace.
 ///
 /// # Errors
-/// Names the step and the path. `EPERM` at the first step means that the user namespace was made
-/// without capabilities (AppArmor).
+/// The error names the step and path. `EPERM` in the first step means that the user namespace has
+/// no capabilities (AppArmor).
 pub(super) fn build(tree: &Tree<'_>) -> Result<()> {
     mount::mount_change("/", MountPropagationFlags::REC | MountPropagationFlags::PRIVATE)
         .context("cannot make the mount tree private")?;
@@ -71,7 +72,7 @@ pub(super) fn build(tree: &Tree<'_>) -> Result<()> {
     let mut squall = File::open(tree.squall)
         .with_context(|| format!("cannot open {}", tree.squall.display()))?;
     let devices = if tree.bare_devices { detach_devices()? } else { Vec::new() };
-    // One that is named twice is attached once.
+    // The set removes duplicate paths.
     let reachable: BTreeSet<&PathBuf> =
         sorting::set(tree.files.iter().filter(|file| covered(file)));
     let reachable =
@@ -114,7 +115,7 @@ pub(super) fn build(tree: &Tree<'_>) -> Result<()> {
         set_read_only(path, false, false)?;
     }
 
-    // The writable folder may lie in one of them.
+    // Attach these first, because the writable directory may be inside one of them.
     for (path, detached) in &folders {
         attach_folder(detached, path)?;
         set_read_only(path, true, true)?;
@@ -173,9 +174,9 @@ fn copy_program(program: &mut File) -> Result<()> {
     fs::hard_link(to, STARTER).with_context(|| format!("cannot create the link {STARTER}"))
 }
 
-/// As real root is mapped to itself, ownership alone would let a node write the host's sysctls: the
-/// parts of `/proc` that reach beyond the namespaces are made read-only. (`/proc/sys/net` belongs
-/// to the network namespace and is set before.)
+/// Makes the parts of `/proc` that affect the host read-only. Real root is mapped to itself, so
+/// file ownership alone would let a node write to them. (`/proc/sys/net` belongs to the network
+/// namespace and is configured earlier.)
 fn guard_proc() -> Result<()> {
     for path in
         ["/proc/sysrq-trigger", "/proc/irq", "/proc/bus", "/proc/fs", "/proc/acpi", "/proc/scsi"]
@@ -188,14 +189,13 @@ fn guard_proc() -> Result<()> {
     Ok(())
 }
 
-/// Makes `/proc/sys` read-only: the last step of a node's tree; the controller still needs
-/// `/proc/sys/net`.
+/// Makes `/proc/sys` read-only. Done only for nodes, as the harness still needs `/proc/sys/net`.
 pub(super) fn guard_sysctls() -> Result<()> {
     mount::mount_bind("/proc/sys", "/proc/sys").context("cannot bind-mount /proc/sys")?;
     set_read_only(Path::new("/proc/sys"), true, false)
 }
 
-/// Whether a scratch file system hides the host's `path`.
+/// Returns whether a scratch tmpfs hides the host's `path`.
 fn covered(path: &Path) -> bool {
     scratch_of(path).is_some()
 }
@@ -203,7 +203,8 @@ fn covered(path: &Path) -> bool {
 fn detach(path: &Path) -> Result<OwnedFd> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
     let cloned = match mount::open_tree(CWD, path, flags) {
-        // A user namespace may not uncover what mounts of the host hide (mount_namespaces(7)).
+        // A user namespace may not uncover what the host's mounts hide (mount_namespaces(7)), so
+        // clone those too.
         Err(Errno::INVAL) => mount::open_tree(CWD, path, flags | OpenTreeFlags::AT_RECURSIVE),
         cloned => cloned,
     };
@@ -227,7 +228,7 @@ fn attach_file(tree: &OwnedFd, path: &Path) -> Result<()> {
         fs::create_dir_all(parent)
             .with_context(|| format!("cannot create {}", parent.display()))?;
     }
-    // What is there may be the file itself, attached before: it must not be emptied.
+    // The path may already be this very file, attached earlier, so do not truncate it.
     if !path.exists() {
         File::create_new(path).with_context(|| format!("cannot create {}", path.display()))?;
     }
@@ -254,8 +255,8 @@ fn set_read_only(path: &Path, read_only: bool, recursive: bool) -> Result<()> {
     )
 }
 
-/// `mount_setattr(2)`, which no wrapper crate offers: the only call that makes a whole tree
-/// read-only at once (Linux 5.12).
+/// Calls `mount_setattr(2)` (Linux 5.12), the only way to make a whole tree read-only at once. No
+/// crate wraps it.
 #[allow(unsafe_code, reason = "no safe wrapper exists for mount_setattr(2)")]
 fn mount_setattr(
     path: &Path,

@@ -1,13 +1,13 @@
-//! The network inside: a star, made by netlink before the first thread starts.
+//! Builds the sandbox's network over netlink, before any thread is started.
 //!
-//! One router namespace (the sandbox's own), one per node, one for the clients. On the kernel's
-//! network every packet between two of them crosses the router's FORWARD hook, so one rule set
-//! there cuts any set of directed links at once; a bridge would need one rule set per node. On the
-//! switch's network the arms have no link yet: [`Star::plug_in`] gives each a TUN device, under the
-//! same addresses.
+//! The default is a star: the sandbox's own namespace is the router, and each node and the clients
+//! have a namespace linked to it. On the kernel network every packet crosses the router's FORWARD
+//! hook, so one rule set can cut any set of directed links atomically; a bridge would need one per
+//! node. On the switch network the namespaces have no links until [`SandboxNetwork::start_switch`]
+//! gives each a TUN device with the same address.
 //!
-//! Nodes in racks have a leaf–spine of routers instead ([`squall_nemeses::fabric`]); who starts
-//! nodes in it need not know.
+//! Nodes in racks get a leaf–spine network instead ([`squall_nemeses::fabric`]), which is
+//! transparent to the code that starts nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -25,55 +25,54 @@ use squall_nemeses::{NetworkKind, Router, Target, Topology, netns};
 
 use super::overlay::{OVERLAY, Overlay};
 
-/// Where namespaces are named, as `ip netns` expects: `ip netns exec n1 …` works inside the
-/// sandbox.
+/// Directory of named network namespaces, so that `ip netns exec n1 …` works in the sandbox.
 const NAMES: &str = "/run/netns";
 /// The router's address, the same on every link of a plain star.
 const GATEWAY: Ipv4Addr = Ipv4Addr::new(10, 77, 255, 254);
 /// The clients' address in a plain star.
 const CLIENTS: Ipv4Addr = Ipv4Addr::new(10, 77, 255, 1);
-/// A balancer's address in a plain star.
+/// The load balancer's address in a plain star.
 const BALANCER: Ipv4Addr = Ipv4Addr::new(10, 77, 255, 2);
-/// The device of an overlay, and the number of its network.
+/// Name of the VXLAN device; `OVERLAY_ID` is its network identifier (VNI).
 const OVERLAY_DEVICE: &str = "vxlan0";
 const OVERLAY_ID: u32 = 77;
 
-/// The network of a run.
+/// The network namespaces and addresses of a run.
 #[derive(Debug, Clone)]
 pub struct Star {
-    /// Which network it is.
+    /// Whether the kernel or the userspace switch carries the packets.
     pub kind: NetworkKind,
-    /// The router; of a leaf–spine the border, behind which the clients are.
+    /// The router. In a leaf–spine network, the border router to which the clients are attached.
     pub router: Router,
-    /// The clients, as an end of a link.
+    /// The endpoint that all clients share.
     pub clients: Address,
-    /// The nodes, by number.
+    /// The nodes' endpoints, in node order.
     pub nodes: Vec<Address>,
-    /// The leaves and who is behind each, the border last, where the kernel's network is a
-    /// leaf–spine.
+    /// Each leaf router's namespace and attached endpoints, with the border router last. Empty
+    /// unless the kernel network is a leaf–spine.
     pub leaves: Vec<(PathBuf, BTreeSet<String>)>,
-    /// The address of a balancer, if there is to be one.
+    /// The address reserved for a load balancer.
     pub balancer: Ipv4Addr,
-    /// The gateway that nodes on the switch are told; it is nobody.
+    /// The default gateway of nodes on the switch. No endpoint has this address.
     gateway: Ipv4Addr,
 }
 
-/// Where a node is in the network.
+/// The network attachment of a node or of the clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Address {
-    /// `n1`, `n2`, …
+    /// The endpoint's name, such as `n1`.
     pub id: String,
-    /// Its address; it exists in this sandbox only.
+    /// The IP address, valid only in this sandbox.
     pub address: Ipv4Addr,
-    /// Its address in the network below, where there is an overlay; else the same.
+    /// The address in the underlay network; equal to `address` if there is no overlay.
     pub underlay: Ipv4Addr,
-    /// Its namespace, as a path.
+    /// Path of the network namespace.
     pub namespace: PathBuf,
-    /// The router's end of its link.
+    /// Name of the router's interface on this endpoint's link.
     pub interface: String,
 }
 
-/// Who has which address.
+/// The IP addresses assigned to a run's endpoints.
 struct Addresses {
     nodes: Vec<(String, Ipv4Addr)>,
     clients: Ipv4Addr,
@@ -82,13 +81,12 @@ struct Addresses {
 }
 
 impl Star {
-    /// Makes the network in the calling thread's network namespace, which becomes the router, and
-    /// leaves the thread in the clients' namespace: whatever it starts afterwards, the client
-    /// runtime above all, lives there. Nodes in failure domains have the addresses of their racks'
-    /// subnets, and on the kernel's network a leaf–spine between them.
+    /// Builds the network, with the calling thread's namespace as the router, and moves the thread
+    /// to the clients' namespace, which later threads inherit. With a `topology`, nodes get
+    /// addresses in their racks' subnets, and the kernel network becomes a leaf–spine.
     ///
     /// # Errors
-    /// Names the step that failed.
+    /// The error names the step that failed.
     pub fn build(
         ids: &[String],
         kind: NetworkKind,
@@ -107,7 +105,7 @@ impl Star {
         Ok(star)
     }
 
-    /// Gives every end a device of an overlay, whose address is its own from now on.
+    /// Gives every endpoint a VXLAN device and makes its overlay address the primary one.
     fn overlay(&mut self) -> Result<()> {
         let n_nodes = u32::try_from(self.nodes.len())?;
         for (place, end) in (1..).zip(self.nodes.iter_mut()) {
@@ -140,10 +138,10 @@ impl Star {
         Ok(())
     }
 
-    /// Starts a switch between all arms of a star that has no links of its own.
+    /// Starts the userspace switch and connects all endpoints to it.
     ///
     /// # Errors
-    /// If the kernel gives no TUN devices.
+    /// If TUN devices are unavailable.
     pub fn plug_in(&self, seed: u64) -> Result<Switch> {
         let end = |target: Target| -> Result<End> {
             Ok(End {
@@ -159,7 +157,7 @@ impl Star {
         )
     }
 
-    /// Every end of a link: the nodes, and the clients.
+    /// Returns the endpoints of all nodes and of the clients, as probe targets.
     pub fn ends(&self) -> Vec<Target> {
         self.nodes.iter().chain([&self.clients]).map(Address::target).collect()
     }
@@ -168,8 +166,8 @@ impl Star {
 fn addresses(ids: &[String], topology: Option<&Topology>) -> Result<Addresses> {
     let Some(topology) = topology else {
         let numbered = (1u16..).zip(ids).map(|(number, id)| {
-            // 250 to a subnet, which leaves out 0 and 255; the clients' and the router's subnet is
-            // past the last of them.
+            // 250 hosts per /24, avoiding .0 and .255. The clients and the router use the last
+            // subnet.
             let subnet = u8::try_from(number / 250).context("too many nodes")?;
             Ok((id.clone(), Ipv4Addr::new(10, 77, subnet, (number % 250 + 1) as u8)))
         });
@@ -195,7 +193,7 @@ fn addresses(ids: &[String], topology: Option<&Topology>) -> Result<Addresses> {
     })
 }
 
-/// A plain star, or arms without links for a switch. Returns the clients' namespace as well.
+/// Builds a plain star, without links if a switch is used. Also returns the clients' namespace.
 fn lay_star(kind: NetworkKind, addresses: Addresses) -> Result<(Star, OwnedFd)> {
     let router = netns::own_namespace().context("cannot open the router's network namespace")?;
     fabric::make_router()?;
@@ -223,8 +221,8 @@ fn lay_star(kind: NetworkKind, addresses: Addresses) -> Result<(Star, OwnedFd)> 
     Ok((star, clients_ns))
 }
 
-/// A leaf–spine; its namespaces are called `leaf1` and so on, `spine1` and so on, and `router`,
-/// which is the border.
+/// Builds a leaf–spine network with namespaces named `leafN`, `spineN` and `router` (the border).
+/// Also returns the clients' namespace.
 fn lay_fabric(ids: &[String], topology: &Topology) -> Result<(Star, OwnedFd)> {
     let built = fabric::build(topology).context("cannot build the leaf-spine network")?;
     for (number, spine) in (1..).zip(&built.spines) {
@@ -265,7 +263,7 @@ fn lay_fabric(ids: &[String], topology: &Topology) -> Result<(Star, OwnedFd)> {
     Ok((star, clients_ns))
 }
 
-/// One arm of a plain star: a namespace, on the kernel's network with a link to the router.
+/// Creates an endpoint's namespace and, on the kernel network, links it to the router.
 fn arm(
     kind: NetworkKind,
     netlink: &mut Netlink,
@@ -298,12 +296,12 @@ fn name(namespace: &OwnedFd, id: &str) -> Result<PathBuf> {
 }
 
 impl Address {
-    /// Where it is in an overlay.
+    /// Returns this endpoint's overlay and underlay addresses.
     fn overlaid(&self) -> OverlayEnd {
         OverlayEnd { address: self.address, underlay: self.underlay }
     }
 
-    /// The node as probes see it, without its processes.
+    /// Returns this endpoint as a probe target, without a process or data directory.
     pub fn target(&self) -> Target {
         Target {
             id: self.id.clone(),

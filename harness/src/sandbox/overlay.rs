@@ -1,10 +1,10 @@
-//! The network above the network.
+//! The optional overlay network between nodes.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall_nemeses::topology::subnets::Cidr;
 
-/// The addresses of an overlay: shared space (RFC 6598), which no plan's network is likely to have.
+/// The overlay's subnet, in the shared address space (RFC 6598) that plans are unlikely to use.
 pub const OVERLAY: Cidr = Cidr::of(std::net::Ipv4Addr::new(100, 64, 0, 0), 16);
 
 /// An overlay network on top of the nodes' network.

@@ -1,14 +1,13 @@
-//! The numbers of a sandbox's processes as somebody outside sees them.
+//! Translates sandbox PIDs to host PIDs.
 //!
-//! The inside has a pid namespace of its own and cannot know them. The kernel tells both to whoever
-//! looks from outside: `NSpid` in `/proc/PID/status` lists a process's number in each namespace,
-//! ours first (proc(5)).
+//! A process in the sandbox's PID namespace cannot know its outer PID. From outside, `NSpid` in
+//! `/proc/PID/status` lists a process's PID in every nested namespace, outermost first (proc(5)).
 
 use std::collections::BTreeMap;
 use std::fs;
 
-/// The pid, as we see it, of the node's pid 1 whose number in the sandbox is `init_pid`; `below` is
-/// the process that started the sandbox.
+/// Returns the host PID of the node's init process whose PID in the sandbox is `init_pid`.
+/// `sandbox_pid` is the host PID of the process that created the sandbox.
 pub fn of_node(init_pid: u32, below: u32) -> Option<u32> {
     let processes: BTreeMap<u32, Process> = fs::read_dir("/proc")
         .ok()?
@@ -21,12 +20,12 @@ pub fn of_node(init_pid: u32, below: u32) -> Option<u32> {
     find(&processes, init_pid, below)
 }
 
-/// Options of `nsenter` for the namespaces of a process that are not ours, the user namespace
-/// first.
+/// Returns the `nsenter` options for the namespaces of `pid` that differ from the caller's, user
+/// namespace first.
 ///
-/// Its `--all` is not for ordinary users: it also joins the cgroup and time namespaces, which a
-/// sandbox shares with the host and which only root may join. And to join the user namespace that
-/// one is in already is an error (setns(2)).
+/// `--all` does not work for unprivileged users: it also joins the cgroup and time namespaces,
+/// which are shared with the host and need root. Joining one's current user namespace is an error
+/// too (setns(2)).
 pub fn nsenter_options(pid: u32) -> Vec<&'static str> {
     const NAMESPACES: [(&str, &str); 6] = [
         ("user", "-U --preserve-credentials"),
@@ -43,10 +42,10 @@ pub fn nsenter_options(pid: u32) -> Vec<&'static str> {
     NAMESPACES.into_iter().filter(|(name, _)| differs(name)).map(|(_, option)| option).collect()
 }
 
-/// What a process's status says.
+/// The relevant fields of `/proc/PID/status`.
 struct Process {
     parent: u32,
-    /// Its number in each pid namespace, outermost first.
+    /// The PID in each nested PID namespace, outermost first.
     numbers: Vec<u32>,
 }
 
@@ -68,7 +67,7 @@ fn find(processes: &BTreeMap<u32, Process>, init_pid: u32, below: u32) -> Option
         |process: &Process| process.numbers.len() >= 3 && process.numbers.ends_with(&[init_pid, 1]);
     let descends = |pid: u32| {
         let parent = |pid: &u32| processes.get(pid).map(|process| process.parent);
-        // The table was not read in one moment: a cycle must not hold us.
+        // The process table is not an atomic snapshot, so bound the walk in case of a cycle.
         std::iter::successors(Some(pid), parent).take(64).any(|ancestor| ancestor == below)
     };
     processes

@@ -1,8 +1,7 @@
-//! A node's place: its own network (made before), processes, mounts, host name, and a tiny pid 1.
+//! Launches a node in its own PID, mount, UTS and IPC namespaces, under a minimal init process.
 //!
-//! A plain daemon as pid 1 ignores SIGTERM and does not reap what its children leave, so an init of
-//! ours stands above it. Killing that init kills the whole place at once, which is how `kill -9` of
-//! a node with many processes is one atomic act.
+//! An ordinary daemon running as PID 1 would ignore SIGTERM and not reap orphans. Killing the init
+//! process also kills the whole namespace, which makes `kill -9` of a multi-process node atomic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -30,64 +29,64 @@ use super::{scratch, time, user};
 use crate::codec;
 use crate::supervise::spawn_unblocked;
 
-/// Everything needed to start one node in its place; travels as JSON in an argument.
+/// Everything needed to start one node, passed as a JSON command-line argument.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Launch {
-    /// The node's name, its host name too.
+    /// The node's name, which is also its host name.
     pub node: String,
-    /// Its network namespace, as a path.
+    /// Path of the node's network namespace.
     pub namespace: PathBuf,
-    /// The run folder: read-only for the node …
+    /// The run directory, which is read-only for the node except for `folder`.
     pub run_folder: PathBuf,
-    /// … but for this folder in it.
+    /// The node's own, writable directory in the run directory.
     pub folder: PathBuf,
-    /// Files of the control groups to join, by which a process joins them.
+    /// The files to write to in order to join the node's cgroups.
     pub doors: Vec<PathBuf>,
-    /// What to run.
+    /// The node's program.
     pub command: NodeCommand,
-    /// Files and folders that must stay reachable at their own paths, read-only.
+    /// Files and directories that must stay readable at their own paths.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reachable: Vec<PathBuf>,
-    /// Its disk, if it has one of ours.
+    /// How to mount the node's FUSE disk, if it has one.
     pub disk: Option<Door>,
-    /// Its clocks, if they can be moved.
+    /// The node's clock settings, if the run has clock faults.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock: Option<NodeClock>,
 }
 
-/// The clocks of a node.
+/// Settings for a node whose clocks can be shifted.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct NodeClock {
-    /// The page that moves its wall clock.
+    /// Path of the shared memory page that controls the node's wall clock.
     pub page: PathBuf,
-    /// By how much its monotonic and boot-time clocks are ahead of the host's, in seconds.
+    /// Offset of the node's monotonic and boot-time clocks from the host's, in seconds.
     pub monotonic_offset_s: u64,
 }
 
-/// A command line with a clean environment.
+/// A node's command line and environment. Nothing is inherited from the harness.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeCommand {
-    /// Absolute path of the program; [`NodeCommand::squall`] for the running binary.
+    /// Absolute path of the program. See [`NodeCommandLine::squall`] for the running binary.
     pub program: PathBuf,
-    /// Its arguments.
+    /// Arguments, without the program name.
     pub args: Vec<String>,
-    /// Its whole environment.
+    /// Environment variables, added to defaults for `PATH`, `HOME` and `LANG`.
     pub env: BTreeMap<String, String>,
 }
 
 impl NodeCommand {
-    /// `squall ARGS`, run from the binary of this very run.
+    /// Returns a command that runs this run's own `squall` binary with `args`.
     pub fn squall(args: Vec<String>) -> NodeCommand {
         NodeCommand { program: SQUALL.into(), args, env: BTreeMap::new() }
     }
 
-    /// The same from the program that the user named, if there is one.
+    /// Returns a command that runs `program`, or the `squall` binary if it is `None`.
     pub(crate) fn of_program(program: Option<&Path>, args: Vec<String>) -> NodeCommand {
         let program = program.map_or_else(|| SQUALL.into(), Path::to_path_buf);
         NodeCommand { program, args, env: BTreeMap::new() }
     }
 
-    /// The command as a person would type it, without the environment.
+    /// Returns the command line for display, without the environment.
     pub fn line(&self) -> String {
         if let Ok(Some(container)) = Container::of(self) {
             return container.run.join(" ");
@@ -99,30 +98,32 @@ impl NodeCommand {
     }
 }
 
-/// The running binary, as a program inside the sandbox.
+/// Returns the path of the running `squall` binary inside the sandbox.
 pub fn squall_program() -> &'static str {
     SQUALL
 }
 
 impl Launch {
-    /// The command that launches the node from inside the sandbox. Its standard output tells `init
-    /// PID` and then `started`, once the node's own program runs; an end before that is a failure
-    /// of the harness. Its standard error is the log of the node (both streams), its exit status is
-    /// the node's.
+    /// Returns the command that launches the node from inside the sandbox.
+    ///
+    /// The process prints `init PID` and then `started` once the node's program runs; exiting
+    /// earlier is a harness failure. Its stderr carries the node's stdout and stderr, and its exit
+    /// status is the node's.
     pub fn command(&self) -> Result<Command> {
         let mut command = Command::new(SQUALL);
-        // A node can read its pid 1's environment, and the user's holds tokens.
+        // Clear the environment: a node can read that of its PID 1, and the user's may contain
+        // secrets.
         command.env_clear().arg("__launch").arg(codec::json(self));
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         Ok(command)
     }
 }
 
-/// First half (`squall __launch`): joins the node's network, makes its namespaces, starts its pid 1
-/// and mirrors its end.
+/// Runs `squall __launch`: joins the node's network, creates its other namespaces, starts its init
+/// process and propagates the exit status.
 ///
 /// # Errors
-/// Names the step that failed; a person finds it in the node's log.
+/// The error names the step that failed, and appears in the node's log.
 pub fn launch(spec: &str) -> Result<i32> {
     let launch: Launch =
         codec::from_json(spec).context("cannot parse the node's launch settings")?;
@@ -146,17 +147,17 @@ pub fn launch(spec: &str) -> Result<i32> {
     init.arg("__init").arg(spec).stdin(Stdio::piped());
     let mut init = time::spawn(&mut init).context("cannot start the node's init process")?;
     tell(&format!("init {}", init.id()))?;
-    // Only now may it say `started`: the lines come in this order.
+    // Closing stdin lets init continue, which ensures that `started` follows `init PID`.
     drop(init.stdin.take());
     let ended = init.wait().context("cannot wait for the node's init process")?;
     Ok(mirror(ended))
 }
 
-/// Second half (`squall __init`): pid 1 of the node. Closes the file tree, starts the node, reaps,
-/// passes SIGTERM on.
+/// Runs `squall __init`, the node's PID 1: builds the mount tree, starts the node, reaps children
+/// and forwards SIGTERM.
 ///
 /// # Errors
-/// Names the step that failed.
+/// The error names the step that failed.
 pub fn init(spec: &str) -> Result<i32> {
     die_with_parent()?;
     let launch: Launch =
@@ -166,7 +167,7 @@ pub fn init(spec: &str) -> Result<i32> {
     let signals =
         SignalFd::with_flags(&signals, SfdFlags::SFD_CLOEXEC).context("cannot open a signalfd")?;
     for door in &launch.doors {
-        // 0 is whoever writes it.
+        // Writing 0 moves the calling process into the cgroup.
         std::fs::write(door, "0")
             .with_context(|| format!("cannot join the cgroup at {}", door.display()))?;
     }
@@ -184,7 +185,7 @@ pub fn init(spec: &str) -> Result<i32> {
         .filter(|program| !program.starts_with("/run/squall"))
         .chain(launch.clock.iter().map(|clock| clock.page.clone()))
         .chain(launch.reachable.iter().cloned())
-        // A program is named by its system as well.
+        // Remove duplicates: the system may list the program as reachable too.
         .collect::<BTreeSet<_>>();
     let files: Vec<PathBuf> = files.into_iter().collect();
     mounts::build(&Tree {
@@ -202,7 +203,7 @@ pub fn init(spec: &str) -> Result<i32> {
     let clock = launch.clock.as_ref().map(|clock| &*clock.page);
     match disk {
         Some(disk) => disk.finish(clock).context("cannot mount the node's FUSE disk")?,
-        // Without it the store still runs, and its log says what is missing.
+        // The store also runs without interception; its log then has a warning.
         None => drop(squall_nemeses::syscalls::intercept(clock, false)),
     }
     mounts::guard_sysctls()?;
@@ -211,7 +212,7 @@ pub fn init(spec: &str) -> Result<i32> {
             .build(clock)
             .context("cannot build the container's file system from the image")?;
     }
-    // Ends when our pid was told.
+    // Blocks until the launcher has reported this process's PID.
     std::io::stdin()
         .read_to_end(&mut Vec::new())
         .context("cannot wait for the node's launcher process")?;
@@ -242,13 +243,13 @@ pub fn init(spec: &str) -> Result<i32> {
         }
         let signal = signals.read_signal().context("cannot read a signal")?;
         if signal.is_some_and(|signal| signal.ssi_signo == Signal::SIGTERM as u32) {
-            // The node may have died this moment; the next round reaps it.
+            // The node may have just died; the next iteration reaps it.
             let _ = nix::sys::signal::kill(node, Signal::SIGTERM);
         }
     }
 }
 
-/// Starts the node's program, with a clock that can be moved if it is to have one.
+/// Spawns the node's program, under the clock tracer if `clock` is set.
 fn start(node: &mut Command, clock: Option<&NodeClock>) -> Result<(Child, Option<Follower>)> {
     match clock {
         Some(clock) => {
@@ -264,13 +265,13 @@ fn start(node: &mut Command, clock: Option<&NodeClock>) -> Result<(Child, Option
     }
 }
 
-/// Says in the node's log what a program that ended well has left behind: it went to the background,
-/// and ends now with its first process.
+/// Warns in the node's log if its main process exited successfully but left other processes behind.
+/// The server has daemonised, and will be killed when init exits.
 fn say_left_behind(code: i32) {
     let others = std::fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(|entry| {
         let pid: u32 = entry.file_name().to_str()?.parse().ok()?;
         let name = std::fs::read_to_string(entry.path().join("comm")).ok()?;
-        // One that has ended, and was not reaped yet, has no program any more.
+        // Skip zombies, which have no `exe` link.
         std::fs::read_link(entry.path().join("exe")).ok()?;
         (pid != std::process::id()).then(|| name.trim().to_owned())
     });
@@ -285,7 +286,7 @@ fn say_left_behind(code: i32) {
     }
 }
 
-/// One line to whoever launches the node.
+/// Writes a status line to the harness on stdout.
 fn tell(line: &str) -> Result<()> {
     let mut status = std::io::stdout().lock();
     writeln!(status, "{line}")
@@ -293,10 +294,9 @@ fn tell(line: &str) -> Result<()> {
         .with_context(|| format!("cannot report `{line}` to the harness"))
 }
 
-/// Reaps every dead child, and lets those go on that are followed; the exit code to mirror once the
-/// node itself is among the dead.
+/// Reaps dead children and resumes traced ones. Returns the node's exit code once it has exited.
 fn reap(node: Pid, follower: Option<&Follower>) -> Result<Option<i32>> {
-    // Of a followed program the threads are followed too.
+    // `__WALL` is needed because the threads of a traced program are traced too.
     let flags = WaitPidFlag::WNOHANG | WaitPidFlag::__WALL;
     loop {
         match waitpid(None, Some(flags)) {
@@ -307,8 +307,8 @@ fn reap(node: Pid, follower: Option<&Follower>) -> Result<Option<i32>> {
             Ok(WaitStatus::StillAlive) | Err(Errno::ECHILD) => return Ok(None),
             Ok(status) => {
                 if let Some(Err(error)) = follower.map(|follower| follower.heed(&status)) {
-                    // It runs with the true time, which the watch before the load sees. It is no
-                    // reason to end the node.
+                    // The process then runs on the real clock, which the clock check before the
+                    // workload detects. That is no reason to kill the node.
                     let _ = writeln!(std::io::stderr(), "squall: {error}");
                 }
             }
@@ -318,13 +318,12 @@ fn reap(node: Pid, follower: Option<&Follower>) -> Result<Option<i32>> {
     }
 }
 
-/// The exit code that tells a parent how a child ended: its own, or 128 and the signal, as shells
-/// do.
+/// Returns a child's exit code, or 128 plus the signal number as shells do.
 pub(super) fn mirror(status: ExitStatus) -> i32 {
     status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0))
 }
 
-/// What a mirrored exit code means, for a report.
+/// Describes a shell-style exit code (128 plus the number for a signal) for a report.
 pub fn describe_exit(code: i32) -> String {
     match Signal::try_from(code - 128) {
         Ok(signal) => format!("signal {} ({})", code - 128, signal.as_str()),

@@ -1,7 +1,8 @@
-//! What a machine keeps in memory when a process is killed: `/tmp`, `/dev/shm`, and its next process id.
+//! Per-node state that survives a process kill, as on a real machine: `/tmp`, `/dev/shm` and the
+//! PID counter.
 //!
-//! Each start of a node has new namespaces. So these folders lie on the sandbox's own temporary file
-//! system, and are attached at every start. Only a power failure empties them.
+//! Each start of a node gets new namespaces, so these directories live on the sandbox's tmpfs and
+//! are reattached every time. Only a power failure empties them.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -11,22 +12,23 @@ use anyhow::{Context, Result};
 
 use super::user;
 
-/// Where the folders of all nodes lie inside the sandbox.
+/// Parent of all nodes' scratch directories in the sandbox.
 const FOLDER: &str = "/run/squall/scratch";
 
-/// Each folder as the node sees it, and its name in the node's folder below [`FOLDER`].
+/// Each directory's mount point in the node, and its name under [`SCRATCH_ROOT`].
 const KEPT: [(&str, &str); 2] = [("/tmp", "tmp"), ("/dev/shm", "shm")];
 
-/// How many starts of a node get different process ids before they repeat.
+/// Number of PID ranges that successive starts of a node cycle through.
 const PID_RANGES: u32 = 16;
 
-/// Most process ids in one of these ranges.
+/// Maximum size of a PID range.
 const PID_RANGE_MAX: u32 = 50_000;
 
-/// The size of a range where ids can only be skipped by starting threads.
+/// Size of a PID range when PIDs can only be skipped by spawning threads.
 const PID_RANGE_BY_THREADS: u32 = 200;
 
-/// The folders of a node, which are made if they are missing: each as the node sees it, and where it is.
+/// Creates a node's scratch directories if necessary, and returns each mount point and backing
+/// path.
 pub(super) fn folders(node: &str) -> Result<Vec<(&'static str, PathBuf)>> {
     let make = |(seen, name): (&'static str, &str)| {
         let path = Path::new(FOLDER).join(node).join(name);
@@ -38,11 +40,11 @@ pub(super) fn folders(node: &str) -> Result<Vec<(&'static str, PathBuf)>> {
     KEPT.into_iter().map(make).collect()
 }
 
-/// Empties the folders of a node that does not run. Returns the files that held data, as the node named
-/// them, with their sizes.
+/// Empties the scratch directories of a stopped node. Returns the non-empty files that were
+/// removed, with their paths in the node and their sizes.
 ///
 /// # Errors
-/// If something cannot be removed.
+/// If a file cannot be removed.
 pub(crate) fn empty(node: &str) -> Result<Vec<(PathBuf, u64)>> {
     let mut files = Vec::new();
     for (seen, path) in folders(node)? {
@@ -53,7 +55,8 @@ pub(crate) fn empty(node: &str) -> Result<Vec<(PathBuf, u64)>> {
     Ok(files)
 }
 
-/// Mount points of the sandbox lie here too, but they are empty.
+/// Collects the non-empty files below `dir`. That skips the sandbox's mount points, which are
+/// empty.
 fn list_files(folder: &Path, seen: &Path, files: &mut Vec<(PathBuf, u64)>) {
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
         match (entry.metadata(), seen.join(entry.file_name())) {
@@ -64,11 +67,11 @@ fn list_files(folder: &Path, seen: &Path, files: &mut Vec<(PathBuf, u64)>) {
     }
 }
 
-/// In a node's init: lets its processes get other ids than at its earlier starts. Otherwise the id in a
-/// stale lock file would belong to a live process, mostly to the new server itself.
+/// Advances the PID counter so that a restarted node gets new PIDs. Otherwise the PID in a stale
+/// lock file would match a live process, usually the new server itself. Called by the node's init.
 ///
 /// # Errors
-/// If the starts cannot be counted.
+/// If the start counter cannot be updated.
 pub(super) fn skip_earlier_pids(node: &str) -> Result<()> {
     let counter = Path::new(FOLDER).join(node).join("starts");
     let n_earlier: u32 =

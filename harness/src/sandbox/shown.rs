@@ -1,22 +1,21 @@
-//! What nodes see of the host's `/tmp`, `/run` and `/dev/shm`, which are empty for them otherwise.
+//! Decides which parts of the host's `/tmp`, `/run` and `/dev/shm` are visible to nodes, for which
+//! these directories are otherwise empty.
 //!
-//! A program needs more than its own file: the libraries in `../lib`, or another program that it
-//! starts. So the whole folder is shown that lies directly in the scratch space, such as `/tmp/store`
-//! for `/tmp/store/bin/server`.
+//! A program may need neighbouring files, such as libraries in `../lib` or helper programs. The
+//! whole top-level subdirectory is therefore exposed: `/tmp/store` for `/tmp/store/bin/server`.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::mounts::SCRATCH;
 
-/// Where users keep the sockets of their sessions, each below a folder of its own. Nodes are shown no
-/// other part of it than what they need.
+/// Contains the users' session sockets, so only explicitly named files in it are exposed.
 const SESSIONS: &str = "/run/user";
 
-/// These files and folders and the running program, with what lies beside them in scratch space. What
-/// a link stands for is shown too, and what is missing is left out.
+/// Returns the paths to expose: `files`, and the top-level scratch subdirectories that contain
+/// them, their symlink targets or the running program. Missing paths are omitted.
 pub fn with_surroundings(files: impl IntoIterator<Item = PathBuf>) -> Vec<PathBuf> {
-    // The running program may be replaced meanwhile, but its folder stays.
+    // Use the running program's directory, because the file itself may be replaced.
     let own = std::env::current_exe().ok().and_then(|own| surroundings(&own));
     let mut shown = BTreeSet::from_iter(own);
     for file in files {
@@ -27,12 +26,12 @@ pub fn with_surroundings(files: impl IntoIterator<Item = PathBuf>) -> Vec<PathBu
     shown.into_iter().filter(|path| path.exists()).collect()
 }
 
-/// The scratch space that hides a path of the host.
+/// Returns the scratch directory whose tmpfs hides the host's `path`, if any.
 pub(super) fn scratch_of(path: &Path) -> Option<&'static Path> {
     SCRATCH.iter().map(Path::new).find(|scratch| path.starts_with(scratch))
 }
 
-/// The folder directly in scratch space that holds the path, if one does.
+/// Returns the top-level subdirectory of a scratch directory that contains `path`, if any.
 fn surroundings(path: &Path) -> Option<PathBuf> {
     let space = scratch_of(path).filter(|_| !path.starts_with(SESSIONS))?;
     let first = path.strip_prefix(space).ok()?.components().next()?;

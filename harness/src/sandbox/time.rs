@@ -1,6 +1,6 @@
-//! Monotonic clocks that began earlier than the host's, by a time namespace (time_namespaces(7)).
+//! Offsets a node's monotonic clocks from the host's with a time namespace (time_namespaces(7)).
 //!
-//! Only children of the process that makes the namespace are in it, and they must be started by
+//! Only children of the process that creates the namespace are in it, and they must be started with
 //! [`spawn`].
 
 use std::io;
@@ -9,34 +9,34 @@ use std::process::{Child, Command};
 
 use nix::sched::CloneFlags;
 
-/// Gives the children of this process a time namespace of their own.
+/// Creates a time namespace for the future children of this process.
 ///
 /// # Errors
-/// If the kernel refuses.
+/// If `unshare` fails.
 pub fn separate() -> nix::Result<()> {
     nix::sched::unshare(CloneFlags::from_bits_retain(libc::CLONE_NEWTIME))
 }
 
-/// Sets the monotonic and boot-time clocks of that namespace ahead. To be called before the first
-/// child is started.
+/// Sets the monotonic and boot-time offsets of the new time namespace. Must be called before the
+/// first child is started.
 ///
 /// # Errors
-/// If the kernel refuses.
+/// If the kernel rejects the offsets.
 pub fn set_ahead(offset_s: u64) -> io::Result<()> {
     let offsets = format!("monotonic {offset_s} 0\nboottime {offset_s} 0\n");
     std::fs::write("/proc/self/timens_offsets", offsets)
 }
 
-/// Starts a child in that namespace: by fork and exec.
+/// Spawns a child in the new time namespace, forcing fork and exec.
 ///
-/// Linux before 6.2 refuses children that share their parent's memory here (`copy_process`), and
-/// `posix_spawn`, which [`Command::spawn`] prefers, makes such a child.
+/// Linux before 6.2 refuses to create a child that shares its parent's memory here
+/// (`copy_process`), as `posix_spawn` does, which [`Command::spawn`] prefers.
 ///
 /// # Errors
-/// Those of [`Command::spawn`].
+/// The same as for [`Command::spawn`].
 #[allow(unsafe_code, reason = "only a step between fork and exec makes the standard library fork")]
 pub fn spawn(command: &mut Command) -> io::Result<Child> {
-    // SAFETY: the step does nothing, so it is safe between fork and exec.
+    // SAFETY: the closure does nothing, so it is safe to run between fork and exec.
     unsafe { command.pre_exec(|| Ok(())) };
     command.spawn()
 }

@@ -1,8 +1,8 @@
-//! The user `node`: who runs the programs of a cluster file.
+//! Runs a cluster file's programs as the unprivileged user `node`.
 //!
-//! Many databases refuse to run as root, and inside the sandbox everybody is root. So their
-//! processes get a user namespace of their own, in which root's one id is called `node`: files that
-//! they write belong to whoever started Squall.
+//! Many databases refuse to run as root, which every process in the sandbox is. These programs
+//! therefore get a nested user namespace that maps the sandbox's root to `node`. Their files still
+//! belong to the user who started Squall.
 
 use std::fs;
 use std::os::unix::process::CommandExt;
@@ -18,43 +18,43 @@ use serde::{Deserialize, Serialize};
 use super::mounts::{SCRATCH, STARTER};
 use crate::codec;
 
-/// The user's and the group's number.
+/// UID and GID of the user `node`.
 const ID: u32 = 1000;
 
-/// The home of clients and of other commands that run outside the nodes.
+/// Home directory of clients and other commands that run outside the nodes.
 const COMMANDS_HOME: &str = "/tmp";
 
-/// Where the files stand that name users and hosts inside; a fresh file system, so that nothing of
-/// the host changes.
+/// Directory of the generated `/etc` files. It is on a tmpfs, so the host is not modified.
 const NAMES: &str = "/run/squall";
 
-/// What the user `node` is to run.
+/// A shell command to run as the user `node`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Task {
-    /// A shell line.
+    /// The command, run by `/bin/sh -c`.
     pub run: String,
-    /// The folder in which it runs, if it is not the current one.
+    /// The working directory, if not the current one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub folder: Option<PathBuf>,
-    /// A shell line for the empty folder, and the file that says that it has done its work.
+    /// A command that initialises the empty working directory, and the marker file that records its
+    /// success.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first: Option<(String, PathBuf)>,
 }
 
 impl Task {
-    /// The command that does it.
+    /// Returns the program and arguments that run this task.
     pub fn command(&self) -> (PathBuf, Vec<String>) {
         let task = codec::json(self);
         (STARTER.into(), vec!["__user".into(), task])
     }
 }
 
-/// Whether a folder is scratch space inside, so that nothing of the host's can be seen there.
+/// Returns whether `dir` is one of the sandbox's tmpfs mounts, which hide the host's contents.
 pub fn is_scratch(folder: &Path) -> bool {
     SCRATCH.iter().any(|scratch| folder == Path::new(scratch))
 }
 
-/// A shell line, run as the user `node`; where Squall has made no sandbox, as whoever started it.
+/// Returns a command that runs `line` in a shell: as `node` in a sandbox, else as the current user.
 pub fn shell(line: &str) -> Command {
     if !Path::new(STARTER).exists() {
         let mut command = Command::new("/bin/sh");
@@ -67,19 +67,19 @@ pub fn shell(line: &str) -> Command {
     command
 }
 
-/// Kills a process group whose leader had this pid.
+/// Sends SIGKILL to the process group led by `leader`. Does nothing for `None`.
 pub fn kill_group(leader: Option<u32>) {
     let leader = leader.and_then(|pid| i32::try_from(pid).ok()).filter(|pid| *pid > 1);
     if let Some(leader) = leader {
-        // A group that is gone is what is wanted.
+        // It is fine if the group no longer exists.
         let _ = killpg(Pid::from_raw(leader), Signal::SIGKILL);
     }
 }
 
-/// Becomes the user `node` and does the task (`squall __user`); returns only with an error.
+/// Switches to the user `node` and executes the task (`squall __user`). Returns only on error.
 ///
 /// # Errors
-/// Names the step that failed.
+/// The error names the step that failed.
 pub fn become_and_run(task: &str) -> Result<i32> {
     let task: Task = codec::from_json(task).context("cannot parse the node's command")?;
     become_node()?;
@@ -95,12 +95,12 @@ pub fn become_and_run(task: &str) -> Result<i32> {
     Err(error).context("cannot start /bin/sh")
 }
 
-/// Leaves root for a user namespace in which the same id is [`ID`].
+/// Enters a user namespace that maps the current user to [`NODE_USER_ID`].
 fn become_node() -> Result<()> {
     become_id(ID, ID)
 }
 
-/// Leaves root for a user namespace in which the same ids are these.
+/// Enters a user namespace that maps the current user and group to the given IDs.
 pub(super) fn become_id(new_uid: u32, new_gid: u32) -> Result<()> {
     let (uid, gid) = (nix::unistd::geteuid(), nix::unistd::getegid());
     nix::sched::unshare(CloneFlags::CLONE_NEWUSER)
@@ -112,8 +112,8 @@ pub(super) fn become_id(new_uid: u32, new_gid: u32) -> Result<()> {
         .context("cannot switch to the node's group")
 }
 
-/// Runs the line in the empty folder. A line that was killed half-way begins anew; what it wrote is
-/// durable before the mark says so.
+/// Empties the current directory and runs the `init` command in it. Creates `marker` only once the
+/// result is durable, so that an interrupted command is rerun from scratch.
 fn begin(line: &str, mark: &Path) -> Result<()> {
     let folder = std::env::current_dir().context("cannot determine the current directory")?;
     empty(&folder)?;
@@ -126,7 +126,7 @@ fn begin(line: &str, mark: &Path) -> Result<()> {
     fs::write(mark, "").with_context(|| format!("cannot write {}", mark.display()))
 }
 
-/// Removes all that is in a folder.
+/// Removes the contents of `dir`.
 pub(super) fn empty(folder: &Path) -> Result<()> {
     for entry in fs::read_dir(folder).context("cannot empty the directory")? {
         let path = entry.context("cannot empty the directory")?.path();
@@ -137,7 +137,7 @@ pub(super) fn empty(folder: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Makes all files below a folder durable.
+/// Recursively fsyncs `dir` and all files in it.
 pub(super) fn sync_tree(folder: &Path) -> std::io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
@@ -155,13 +155,13 @@ fn passwd_line(home: &str) -> String {
     format!("node:x:{ID}:{ID}:node:{home}:/bin/sh")
 }
 
-/// In a node's file tree: makes `home` the home of the user `node` in the user database, where a JVM looks
-/// for it instead of in `$HOME`.
+/// Sets the home directory of the user `node` in this mount namespace's `/etc/passwd`, which a JVM
+/// uses instead of `$HOME`.
 pub(super) fn set_home(home: &str) -> Result<()> {
     let (passwd, own) = ("/etc/passwd", Path::new(NAMES).join("passwd"));
     let (users, line) =
         (fs::read_to_string(passwd).unwrap_or_default(), passwd_line(COMMANDS_HOME));
-    // The file has no way to write these two characters.
+    // The passwd format cannot escape colons or newlines.
     if !users.contains(&line) || home.contains([':', '\n']) {
         return Ok(());
     }
@@ -170,7 +170,7 @@ pub(super) fn set_home(home: &str) -> Result<()> {
     rustix::mount::mount_bind(&own, passwd).context("cannot mount over /etc/passwd")
 }
 
-/// Lets programs inside find the user `node` and the hosts by name: `n1`, `n2`, …
+/// Mounts files over `/etc` that define the user `node` and the host names `n1`, `n2`, …
 ///
 /// # Errors
 /// If a file cannot be written or mounted.
@@ -188,7 +188,8 @@ pub fn name_users_and_hosts<'a>(
         ),
         ("group", format!("root:x:0:\nnode:x:{ID}:\nnogroup:x:65534:\n")),
         ("hosts", format!("127.0.0.1 localhost\n::1 localhost\n{hosts}")),
-        // A server that looks up the names of its clients would wait for one that nobody reaches.
+        // No name server: a server that looks up its clients' names would wait for an unreachable
+        // one.
         (
             "resolv.conf",
             "# The sandbox has no name server; all host names are in /etc/hosts.\n".into(),
@@ -197,7 +198,8 @@ pub fn name_users_and_hosts<'a>(
     for (name, text) in files {
         let (from, to) = (Path::new(NAMES).join(name), Path::new("/etc").join(name));
         fs::write(&from, text).with_context(|| format!("cannot write {}", from.display()))?;
-        // A file system without the file has nothing to cover, and its programs do not look there.
+        // If the host lacks the file, there is no mount point, and its programs do not rely on the
+        // file.
         if to.exists() {
             rustix::mount::mount_bind(&from, &to)
                 .with_context(|| format!("cannot mount over {}", to.display()))?;
@@ -218,7 +220,8 @@ mod tests {
         fs::write(folder.join("half"), "left by a line that was killed").unwrap();
         let script =
             format!("cd {}; [ -e half ] && exit 9; mkdir -p a && echo new > a/b", folder.display());
-        // `begin` works in the current folder, which a test must not change: a child does.
+        // `run_init_command` uses the current directory, which a test must not change, so run it in
+        // a child.
         let run = |line: &str| {
             let here = std::env::current_exe().unwrap();
             Command::new(here)

@@ -1,4 +1,4 @@
-//! What is written down of a simulated run: the history, as values.
+//! Records the history of a simulated run in memory.
 
 use squall_checker::history::History;
 use squall_checker::history::build::HistoryBuilder;
@@ -11,29 +11,29 @@ use squall_workloads::{Outcome, Request, Seen};
 use crate::run::record::line::{json, mark, name_and_value, operation_line};
 use crate::run::record::transaction;
 
-/// A history that is being written.
+/// Builds the history of a simulated run.
 #[derive(Debug)]
 pub(super) struct Book {
     builder: HistoryBuilder,
-    /// The lines that a real run would have written, if they are wanted.
+    /// The serialised history, as a real run would write it, if it is needed.
     lines: Option<Vec<u8>>,
-    /// Whether the lines are read at the end: transactions are too rich for the builder.
+    /// Whether the history is parsed from `lines` at the end; the builder cannot hold transactions.
     is_read: bool,
     index: u64,
     digest: Digest,
 }
 
-/// What is left of a book when it is closed.
+/// The finished history of a simulated run.
 pub(super) struct Closed {
     pub(super) history: History,
-    /// Empty if they were not wanted.
+    /// The serialised history; empty if it was not needed.
     pub(super) lines: Vec<u8>,
-    /// All outcomes as one number.
+    /// A hash of all operation outcomes.
     pub(super) digest: u64,
 }
 
 impl Book {
-    /// `has_transactions`: of clients that do transactions.
+    /// Creates a recorder. The history is serialised if it `has_lines` or `has_transactions`.
     pub(super) fn new(header: Header, has_lines: bool, has_transactions: bool) -> Book {
         let lines = (has_lines || has_transactions).then(|| {
             let mut lines = Vec::new();
@@ -70,7 +70,6 @@ impl Book {
         self.index - 1
     }
 
-    /// An operation begins.
     pub(super) fn invoke(&mut self, time_ns: u64, process: u64, request: &Request, node: &str) {
         let index = self.next_index();
         match request {
@@ -83,7 +82,6 @@ impl Book {
         }
     }
 
-    /// An operation ended.
     pub(super) fn complete(
         &mut self,
         time_ns: u64,
@@ -114,20 +112,17 @@ impl Book {
         }
     }
 
-    /// The harness found something.
     pub(super) fn finding(&mut self, time_ns: u64, finding: &Finding) {
         let index = self.next_index();
         let (f, value) = name_and_value(finding);
         self.event(mark(index, time_ns, "harness", f, value));
     }
 
-    /// A fault entered a stage.
     pub(super) fn fault(&mut self, time_ns: u64, kind: &str, stage: &FaultStage) {
         let index = self.next_index();
         self.event(mark(index, time_ns, "nemesis", kind.to_owned(), json(stage)));
     }
 
-    /// Ends it.
     pub(super) fn close(self) -> Closed {
         let lines = self.lines.unwrap_or_default();
         Closed {

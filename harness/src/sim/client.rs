@@ -1,5 +1,4 @@
-//! One simulated client: the state machine of [`client`](crate::client) with the requests that are
-//! on their way.
+//! A simulated client: the state machine of [`client`](crate::client) plus its in-flight request.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,78 +11,76 @@ use crate::plan::Bind;
 use crate::run::final_reads::RETRY_PAUSE;
 use crate::systems::raft::SESSION_EXPIRED;
 
-/// Its open operation.
+/// The operation that a simulated client is currently performing.
 #[derive(Debug)]
 pub(super) struct Open {
     pub(super) asked: Request,
-    /// The node of the present attempt, by place.
+    /// Index of the node for the current attempt.
     pub(super) node: usize,
-    /// The client's number for the request on its way; another one for each attempt.
+    /// ID of the in-flight request; each attempt has a new one.
     pub(super) request: u64,
-    /// Whether that request is for a session, which the operation needs first.
+    /// Whether the in-flight request opens the session that the operation needs.
     pub(super) opens_session: bool,
     /// When the operation was first invoked, in ns.
     first_ns: Option<u64>,
-    /// The line of the history that is to be completed.
+    /// The recorded invocation that still needs a completion.
     line: Option<Line>,
 }
 
-/// An invocation that was written down.
+/// An invocation that has been recorded in the history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Line {
     pub(super) process: u64,
-    /// The node it was invoked at, by place.
+    /// Index of the node at which the operation was invoked.
     pub(super) node: usize,
 }
 
-/// What follows from the end of an attempt.
+/// What to record and do next after an attempt ends.
 #[derive(Debug)]
 pub(super) struct After {
     pub(super) asked: Request,
-    /// The line that ends now, and how.
+    /// The invocation to complete in the history, if any, and its outcome.
     pub(super) completed: Option<(Line, Outcome)>,
-    /// What the micro-operations of a transaction saw.
+    /// The values that a transaction's micro-operations observed.
     pub(super) seen: Vec<Seen>,
-    /// Whether the operation is tried again; else the client goes on to its next one.
+    /// Whether the operation is retried. Otherwise the client moves on to its next operation.
     pub(super) is_again: bool,
-    /// How long the client waits before, in ns.
+    /// Delay before the retry or the next operation.
     pub(super) pause_ns: u64,
 }
 
-/// How a client is set up.
+/// The configuration of a simulated client.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Setup {
     pub(super) bind: Bind,
-    /// The node it begins with, by place.
+    /// Index of the node that the client contacts first.
     pub(super) node: usize,
-    /// How many nodes there are.
     pub(super) n_nodes: usize,
     pub(super) seat: Seat,
     pub(super) seed: u64,
     pub(super) retry: Retry,
-    /// How long an operation is tried, in ns.
+    /// How long an operation is retried.
     pub(super) patience_ns: u64,
 }
 
-/// A client between its generator and the cluster.
+/// A client that sends its generator's requests to the simulated cluster.
 pub(super) struct Client {
     requests: Box<dyn Requests>,
     choice: NodeChoice,
     course: Course,
     pub(super) open: Option<Open>,
-    /// How many requests have left.
+    /// Number of requests sent, which is also the latest request ID.
     sent: u64,
     session: Session,
     last: Option<Outcome>,
-    /// What the micro-operations of the last answer saw.
+    /// The values that the micro-operations observed in the last response.
     pub(super) seen: Vec<Seen>,
     pub(super) is_done: bool,
-    /// The key it works on, or worked on last.
+    /// The key of the current or most recent operation.
     pub(super) key: Option<Arc<str>>,
 }
 
 impl Client {
-    /// A client that has done nothing.
     pub(super) fn new(requests: Box<dyn Requests>, setup: Setup) -> Client {
         let mut choice = NodeChoice::new(setup.bind, setup.seat.number, setup.n_nodes);
         choice.go_to(setup.node);
@@ -101,12 +98,12 @@ impl Client {
         }
     }
 
-    /// What is next. `now_ns` is the time since the load began.
+    /// Returns the generator's next step. `now_ns` is the time since the workload started.
     pub(super) fn next(&mut self, now_ns: u64) -> Turn {
         self.requests.next(now_ns, self.last.take().as_ref())
     }
 
-    /// Opens an operation; its first attempt is yet to be made.
+    /// Starts an operation without making its first attempt.
     pub(super) fn begin(&mut self, asked: Request) {
         self.course.begin();
         self.key = asked.key().cloned();
@@ -120,8 +117,8 @@ impl Client {
         });
     }
 
-    /// Chooses the node of the next attempt, by place; `names` are all nodes, and `leader` finds
-    /// the one that takes itself for it.
+    /// Returns the index in `names` of the node for the next attempt. `leader` finds the node that
+    /// claims to be the leader.
     pub(super) fn choose_node(
         &mut self,
         names: &[String],
@@ -135,7 +132,7 @@ impl Client {
         self.choice.at()
     }
 
-    /// Numbers the request of the open operation that leaves for `node`.
+    /// Assigns an ID to the pending operation's next request, which goes to `node`.
     pub(super) fn number_request(&mut self, node: usize, opens_session: bool) -> u64 {
         self.sent += 1;
         if let Some(open) = &mut self.open {
@@ -144,35 +141,35 @@ impl Client {
         self.sent
     }
 
-    /// Whether this request is still open.
+    /// Returns whether the client is still waiting for a response to `request_id`.
     pub(super) fn waits_for(&self, request: u64) -> bool {
         self.open.as_ref().is_some_and(|open| open.request == request)
     }
 
-    /// Whether an attempt at a change needs a session to be opened first.
+    /// Returns whether a session must be opened before a write can be attempted.
     pub(super) fn lacks_session(&self) -> bool {
         !self.session.is_open()
     }
 
-    /// A session was opened.
     pub(super) fn take_session(&mut self, id: u64) {
         self.session.open(id);
     }
 
-    /// The session for the present change.
+    /// Returns the session to use for the current write.
     ///
     /// # Errors
-    /// As [`Session::of_command`]: nothing is sent.
+    /// As for [`Session::of_command`]; the request must then not be sent.
     pub(super) fn session_for_change(&mut self) -> Result<Option<u64>, Outcome> {
         self.session.of_command(self.course.stamp()).map_err(Outcome::Failed)
     }
 
-    /// The operation's number among the client's.
+    /// Returns the current operation's sequence number within this client.
     pub(super) fn stamp(&self) -> u64 {
         self.course.stamp().0
     }
 
-    /// Its process, and the operation whose invocation is to be written down, unless it was before.
+    /// Marks the pending operation as invoked and returns the process and request to record.
+    /// Returns `None` if the invocation has already been recorded.
     pub(super) fn invoke(&mut self, now_ns: u64, node: usize) -> Option<(u64, &Request)> {
         let open = self.open.as_mut().filter(|open| open.line.is_none())?;
         let process = self.course.process();
@@ -181,17 +178,17 @@ impl Client {
         Some((process, &open.asked))
     }
 
-    /// Keys that were, or may have been, written.
+    /// Returns the keys that were, or may have been, written.
     pub(super) fn written(&self) -> &BTreeSet<Arc<str>> {
         &self.course.report().written
     }
 
-    /// Operations that happened after they had been asked more than once.
+    /// Returns the number of operations that succeeded after a retry.
     pub(super) fn succeeded_after_retry(&self) -> u64 {
         self.course.report().succeeded_after_retry
     }
 
-    /// Takes the outcome of an attempt. `was_prepared` is false if the operation was not even sent.
+    /// Handles the outcome of an attempt. `was_prepared` is `false` if the request was never sent.
     pub(super) fn after(
         &mut self,
         outcome: Outcome,
@@ -231,28 +228,28 @@ impl Client {
     }
 }
 
-/// A node that is not there.
+/// Returns the outcome of a request to a node that is down.
 pub(super) fn refused() -> Outcome {
     Outcome::Failed(ErrorNote::new("unreachable", "connection refused"))
 }
 
-/// A node that died under the request.
+/// Returns the outcome of a request whose node died before responding.
 pub(super) fn connection_lost() -> Outcome {
     Outcome::Unknown(ErrorNote::new("connection-lost", "connection reset by peer"))
 }
 
-/// A node that does not answer.
+/// Returns the outcome of a request that got no response in time.
 pub(super) fn timed_out(timeout_ms: u64) -> Outcome {
     Outcome::Unknown(ErrorNote::new("timeout", format!("no reply within {timeout_ms} ms")))
 }
 
-/// The reads after the storm at one node, as in `run/final_reads.rs`. Times are in ns since the
-/// load began.
+/// Generates the final reads for one node, as in `run/final_reads.rs`. Times are relative to the
+/// start of the workload.
 pub(super) struct FinalReads {
-    /// In reverse order.
+    /// Reads that are retried until they succeed, in reverse order.
     must: Vec<Request>,
     deadline_ns: u64,
-    /// In reverse order.
+    /// Reads that are tried once if time permits, in reverse order.
     more: Vec<Request>,
     more_until_ns: u64,
 }
@@ -275,14 +272,14 @@ impl Requests for FinalReads {
     fn next(&mut self, now_ns: u64, last: Option<&Outcome>) -> Turn {
         let pause_ns = u64::try_from(RETRY_PAUSE.as_nanos()).expect("some milliseconds");
         match last {
-            // The last one was of those that are asked once.
+            // The last read was optional, so its outcome does not matter.
             Some(_) if self.must.is_empty() => {}
             Some(Outcome::Ok(_)) => {
                 self.must.pop();
             }
             Some(_) if now_ns >= self.deadline_ns => return Turn::Done,
             Some(_) => return Turn::WaitUntil(now_ns + pause_ns),
-            // The beginning, or the end of a wait.
+            // This is the first call, or a wait has ended.
             None => {}
         }
         if let Some(read) = self.must.last() {

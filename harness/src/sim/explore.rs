@@ -1,4 +1,4 @@
-//! Many simulated runs at once, and what each of them came to.
+//! Simulates many plans in parallel and summarises each run.
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,21 +17,21 @@ use crate::results::coverage::Coverage;
 use crate::results::group;
 use crate::results::left::{Around, Event, Finding, Left};
 
-/// What one simulated run came to.
+/// Summary of one simulated run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Outcome {
     /// `None` if the simulation itself failed.
     pub(crate) verdict: Option<Verdict>,
-    /// The group of its failure.
+    /// The failure group that the run belongs to, if it failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) group: Option<String>,
-    /// What decided, or why there is no verdict.
+    /// The message of the decisive finding, or the reason why there is no verdict.
     pub(crate) message: String,
-    /// What it reached.
+    /// The coverage that the run achieved.
     pub(crate) coverage: Coverage,
 }
 
-/// Plays one plan and judges it. A bug in a core or in the simulator is an error like others.
+/// Simulates and checks a plan. A panic in the store or the simulator is returned as an error.
 fn judged(plan: &Plan) -> Result<(SimReport, Judgement), String> {
     let played = catch_unwind(AssertUnwindSafe(|| simulate(plan, &Options::default())));
     let mut report = played.unwrap_or_else(|panic| {
@@ -43,15 +43,15 @@ fn judged(plan: &Plan) -> Result<(SimReport, Judgement), String> {
     Ok((report, judgement))
 }
 
-/// What a run of this plan would leave in its folder.
+/// Simulates a plan and returns its verdict and findings as a run directory would store them.
 ///
 /// # Errors
-/// Why there is no verdict.
+/// If the simulation fails.
 pub(crate) fn leaves(plan: &Plan) -> Result<Left, String> {
     judged(plan).map(|(_, judgement)| left(&judgement))
 }
 
-/// Plays one plan.
+/// Simulates and checks a plan, and summarises the result.
 pub(crate) fn play(plan: &Plan) -> Outcome {
     let (report, judgement) = match judged(plan) {
         Ok(judged) => judged,
@@ -71,7 +71,7 @@ pub(crate) fn play(plan: &Plan) -> Outcome {
     Outcome { verdict: Some(judgement.verdict), group, message, coverage }
 }
 
-/// The judgement, as it would be read from a folder.
+/// Converts a check result to the form in which it is read from a run directory.
 fn left(judgement: &Judgement) -> Left {
     let finding = |finding: &squall_checker::judge::RuleFinding| Finding {
         rule: finding.rule.clone(),
@@ -87,7 +87,7 @@ fn left(judgement: &Judgement) -> Left {
                 .collect(),
         }),
     };
-    // The decisive finding first, as the judge's file has it.
+    // Put the decisive finding first, as in the checker's output file.
     let decisive = judgement.decisive();
     let others = judgement.findings.iter().filter(|one| decisive.is_none_or(|it| *one != it));
     Left {
@@ -97,8 +97,9 @@ fn left(judgement: &Judgement) -> Left {
     }
 }
 
-/// Plays the runs with these numbers on several threads. `plan` says what run k is, `take` gets each
-/// outcome in the order in which they end. Begins no run once `is_over`.
+/// Simulates the runs in `numbers` on `jobs` threads. `plan` generates the plan for a run number,
+/// and `on_result` receives the results in completion order. No run starts once `is_over` returns
+/// `true`.
 pub(crate) fn explore(
     numbers: Range<u64>,
     jobs: usize,

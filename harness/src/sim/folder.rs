@@ -1,4 +1,4 @@
-//! A simulated run in a folder like that of a real one: whoever reads runs reads it as well.
+//! Writes a simulated run to a run directory, so that all tools for real runs can read it.
 
 use std::fs::{self, File};
 use std::io::BufWriter;
@@ -9,11 +9,11 @@ use super::{Options, played, simulated};
 use crate::plan::Plan;
 use crate::results::RunFolder;
 
-/// Plays a plan again and writes its plan, its history and the nodes' traces. The plan has the
-/// faults that were played, and no others.
+/// Simulates `plan` and writes its history, node traces and plan (without the unsupported faults)
+/// to `run_dir`.
 ///
 /// # Errors
-/// If the plan cannot be simulated, or the folder not be written.
+/// If the plan cannot be simulated or a file cannot be written.
 pub(crate) fn fill(folder: &RunFolder, plan: &Plan) -> Result<()> {
     let played = played(plan, &Options::default(), true).map_err(anyhow::Error::msg)?;
     let write = |path: std::path::PathBuf, bytes: &[u8]| {

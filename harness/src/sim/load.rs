@@ -1,4 +1,4 @@
-//! The clients of a simulated run, and what they ask: during the load and at the end.
+//! Builds the history header, workload clients and final readers of a simulated run.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::client::final_reads::Share;
 use crate::plan::{LastPart, OpenWorkload, Plan, node_names};
 use crate::run::clients::{Seat, patience_ns};
 
-/// The first line of the history.
+/// Builds the history header of a simulated run.
 pub(super) fn header(plan: &Plan, system: &str) -> Header {
     Header {
         squall_history: 1,
@@ -29,13 +29,13 @@ pub(super) fn header(plan: &Plan, system: &str) -> Header {
     }
 }
 
-/// As in a real run: clients first, then one final reader per node for each workload.
+/// Returns the number of client indices: the clients, then one final reader per node and workload.
 pub(super) fn seats(plan: &Plan) -> u32 {
     let n_parts = u32::try_from(plan.workload.parts().len()).unwrap_or(u32::MAX);
     plan.workload.clients() + n_parts * plan.system.nodes()
 }
 
-/// The clients, with all that they are going to ask.
+/// Creates the workload's clients with their request generators.
 pub(super) fn load(plan: &Plan, workload: &OpenWorkload) -> Vec<Client> {
     let client = |number: u32| {
         let (bind, place) = plan.bind_of(number);
@@ -53,8 +53,8 @@ pub(super) fn load(plan: &Plan, workload: &OpenWorkload) -> Vec<Client> {
     (0..plan.workload.clients()).map(client).collect()
 }
 
-/// What each live node is asked for at the end, and the reader's place among all readers. Times are in
-/// ns since the load began.
+/// Assigns final reads to the live nodes, as `(reader index, node, reads)`. Times are in
+/// nanoseconds since the workload started.
 pub(super) fn last_reads(
     workload: &OpenWorkload,
     keys: BTreeSet<Arc<str>>,

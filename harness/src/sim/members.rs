@@ -1,6 +1,7 @@
-//! What the nemesis asks of the simulated system itself. The counterpart of
-//! `faults/membership/requests.rs`: the same requests, repeated until a leader shows that they
-//! hold, or until the same bounds.
+//! Sends the nemesis's membership and leadership requests to the simulated cluster.
+//!
+//! The counterpart of `faults/membership/requests.rs`, with the same requests, retries and
+//! timeouts.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -16,31 +17,27 @@ use super::store::Store;
 use crate::run::faults::membership::requests::{MemberList, NO_LEADER, PAUSE, SystemRequest};
 use crate::systems::ASK_TIMEOUT;
 
-/// The connection by which the nemesis asks: no client's.
+/// Connection ID of the nemesis, distinct from that of any client.
 pub(super) const CONNECTION: u64 = u64::MAX;
 
-/// Why the system is asked: what is done with its answer. By the place of the injection in the
-/// schedule.
+/// Why the nemesis requests a change. The numbers are indices into the schedule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// A fault begins.
     Inject(usize),
-    /// A fault ends.
     Heal(usize),
-    /// A fault that nobody confirmed is undone.
+    /// Reverts a fault that the system never confirmed.
     Undo,
 }
 
-/// Requests under way, each with all its repetitions.
+/// The membership and leadership changes that the nemesis is still retrying.
 #[derive(Debug, Default)]
 pub(super) struct Asking {
     open: BTreeMap<u64, Question>,
-    /// The last question's or request's number.
+    /// The last ID issued; changes and requests share one sequence.
     last: u64,
 }
 
 impl Asking {
-    /// Whether an answer is awaited.
     pub(super) fn is_under_way(&self) -> bool {
         !self.open.is_empty()
     }
@@ -51,24 +48,24 @@ impl Asking {
     }
 }
 
-/// All that one change asks of the system.
+/// Progress of the requests that make up one membership or leadership change.
 #[derive(Debug)]
 struct Question {
     purpose: Purpose,
-    /// What is still to come true, the present one first.
+    /// Requests that are not yet applied, starting with the current one.
     pending: VecDeque<SystemRequest>,
     bound_ns: u64,
-    /// When the present request was first asked for.
+    /// Time of the current request's first attempt.
     began_ns: u64,
-    /// The request that is not answered yet, and who was asked.
+    /// ID and recipient of the request that awaits a response.
     request: Option<(u64, String)>,
     said: String,
     proofs: Vec<Proof>,
 }
 
 impl<S: Store> Play<'_, S> {
-    /// Asks for everything in `change` that only the system can do, each for as long as `bound`;
-    /// [`Play::was_asked`] follows.
+    /// Starts the requests needed for `change`, retrying each for up to `timeout`. Calls
+    /// [`SimRun::on_change_finished`] at the end.
     pub(super) fn ask_system(&mut self, purpose: Purpose, change: &Change, bound: Duration) {
         let number = self.asking.number();
         let question = Question {
@@ -84,7 +81,8 @@ impl<S: Store> Play<'_, S> {
         self.ask_again(number);
     }
 
-    /// Looks whether the present request of a question holds, and asks the leader for it if not.
+    /// Checks whether the current request of change `id` is applied, and sends it to the leader if
+    /// not.
     pub(super) fn ask_again(&mut self, number: u64) {
         let now_ns = self.cluster.now_ns();
         let leader = self.newest_leader();
@@ -130,7 +128,7 @@ impl<S: Store> Play<'_, S> {
         self.call_at(now_ns + ns(ASK_TIMEOUT), Timer::Unheard { question: number, request });
     }
 
-    /// The system answers a request of the nemesis.
+    /// Handles the response to one of the nemesis's requests.
     pub(super) fn system_answered(&mut self, request: u64, answer: &Answer) {
         let is_of = |question: &Question| {
             question.request.as_ref().is_some_and(|(open, _)| *open == request)
@@ -138,7 +136,7 @@ impl<S: Store> Play<'_, S> {
         let Some((number, question)) =
             self.asking.open.iter_mut().find(|(_, question)| is_of(question))
         else {
-            return; // too late
+            return; // the request has already timed out
         };
         let number = *number;
         let leader = question.request.take().map(|(_, leader)| leader).unwrap_or_default();
@@ -160,7 +158,7 @@ impl<S: Store> Play<'_, S> {
         }
     }
 
-    /// A request of the nemesis will not be answered any more, unless it was.
+    /// Handles the timeout of one of the nemesis's requests, unless it has been answered.
     pub(super) fn system_unheard(&mut self, number: u64, request: u64) {
         let question = self.asking.open.get_mut(&number);
         let Some(question) = question
@@ -198,7 +196,7 @@ impl<S: Store> Play<'_, S> {
         }
     }
 
-    /// Of the nodes that answer and take themselves for the leader the one with the newest term.
+    /// Returns the unpaused, self-declared leader with the highest term.
     fn newest_leader(&self) -> Option<(NodeIndex, Standing)> {
         let answering = self.cluster.nodes().filter(|at| !self.cluster.is_paused(*at));
         let leading = answering.filter_map(|at| {
@@ -209,7 +207,7 @@ impl<S: Store> Play<'_, S> {
     }
 }
 
-/// What a node is asked for, if anything is left to ask for.
+/// Converts a request to a node message. Returns `None` if nothing is left to change.
 fn body_of(request: &SystemRequest) -> Option<RequestBody> {
     let texts = |nodes: &[String]| nodes.iter().map(|node| Text::from(node.as_str())).collect();
     match request {

@@ -1,23 +1,23 @@
-//! A plan, played in the simulator: the same clients, schedule and judge as with real processes, in
-//! one thread and in virtual time.
+//! Deterministic simulation: runs a plan on one thread in virtual time, with the same clients,
+//! schedule and checker as a real run.
 //!
-//! What a plan says is translated, not drawn anew: each client has the generator, the binding and
-//! the waits of `run`, each fault is resolved by the same rules against what the simulated cluster
-//! shows, and what happened is a [`History`] with the same marks, judged by the same rules. So a
-//! plan that breaks a store here can be given to real processes, and the other way round.
+//! Each client has the same generator, node binding and delays as in `run`. Faults are resolved by
+//! the same rules against the simulated cluster, and the result is a [`History`] that is checked by
+//! the same rules. A plan that breaks a store here can therefore be run with real processes, and
+//! vice versa.
 //!
-//! **The main decision: nothing is rendered.** Operations and Raft traces go to the judge as
-//! values; text costs ten times the simulation. Transactions alone go there as lines. Not taken: running the async clients on a paused
-//! clock. It would share one more file with `run`, and the order of their tasks would be the
-//! runtime's.
+//! Operations and Raft traces reach the checker as values, because serialising them costs ten times
+//! as much as the simulation. Only transactions go through text. Running the async clients on a
+//! paused clock would share a little more code with `run`, but would leave task order to the
+//! runtime.
 //!
-//! Faults that nothing here can suffer (limits, beats, what waits for an event) are left out, as on
-//! a machine that cannot do them. [`refusals`] names them. `explore` plays many plans at once, and
-//! `folder` keeps one of them as if it had been a real run.
+//! Faults that cannot be simulated (resource limits, pulses, triggers) are left out;
+//! [`unsupported_faults`] lists them. `explore` runs many plans in parallel, and `export` writes
+//! one to a run directory.
 //!
-//! What is harsher than on one machine: a kill takes the power away as well, so unsynced writes may
-//! be lost or torn; a one-way cut stays one-way; messages overtake each other. What is absent:
-//! sockets, and with them bounded buffers; a core is never held back.
+//! The simulator is harsher than a single machine: a kill is also a power failure, so unsynced
+//! writes may be lost or torn; a one-way partition stays one-way; and messages are reordered. It
+//! has no sockets, and therefore no bounded buffers or backpressure.
 
 mod book;
 mod client;
@@ -46,58 +46,57 @@ use self::store::{Quorum, Raft};
 use crate::plan::Plan;
 use crate::systems::SystemPlan;
 
-/// What one object of a simulated run may cost: about a second. Where clients lost many answers a search
-/// can take minutes, in which a hundred other runs are played. It is counted in steps, so that the same
-/// run has the same verdict everywhere.
+/// Linearizability search budget per object, about one second. With many indeterminate operations a
+/// search could take minutes, enough for a hundred other runs. The budget counts steps, so the
+/// verdict does not depend on the machine.
 const BUDGET: Budget = Budget { configurations: 2_000_000, bytes: 1 << 28 };
 
-/// How to simulate.
+/// Options for a simulated run.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
-    /// How the world treats the cluster. Its traces are kept whatever it says, unless nothing is
-    /// judged.
+    /// Parameters of the simulated environment. Its `keeps_traces` is ignored: traces are kept
+    /// exactly when the run is checked.
     pub world: World,
-    /// What is done with what happened.
+    /// Whether to check the run.
     pub judging: Judging,
 }
 
-/// What is done with what happened.
+/// Whether a simulated run is checked.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Judging {
-    /// Every rule that applies, as `squall check` does.
+    /// Applies all relevant rules, as `squall check` does.
     #[default]
     Full,
-    /// Nothing, and no trace is kept: for the speed of the simulation itself, and to compare
-    /// digests.
+    /// Checks nothing and keeps no traces; for benchmarking the simulator and comparing digests.
     Nothing,
 }
 
-/// What came of a simulated run.
+/// The result of a simulated run.
 #[derive(Debug)]
 pub struct SimReport {
-    /// What the clients saw, what was done to the cluster, what was found.
+    /// The history of operations, faults and findings.
     pub history: History,
-    /// The nodes' traces as the rules read them; empty if nothing was judged.
+    /// The nodes' traces in the checker's representation; empty if the run was not checked.
     pub traces: NodeTraces,
-    /// The nodes' traces as they told them; empty if nothing was judged.
+    /// The traces as the nodes emitted them; empty if the run was not checked.
     pub logs: Vec<TraceLog>,
-    /// What it is worth, if it was judged.
+    /// The check result, or `None` if the run was not checked.
     pub judgement: Option<Judgement>,
-    /// One number for all that happened: every event, trace line and outcome in order.
+    /// A hash of every event, trace line and outcome, in order.
     pub trace_hash: u64,
-    /// How much was done.
+    /// Counters of the work that the simulator did.
     pub counts: Counts,
 }
 
-/// Plays a plan. A pure function: the same plan and options give the same report.
+/// Simulates a plan. Deterministic: the same plan and options give the same report.
 ///
 /// # Errors
-/// One sentence, if the plan is not valid or its system has no core to simulate.
+/// If the plan is invalid or its system cannot be simulated.
 pub fn simulate(plan: &Plan, options: &Options) -> Result<SimReport, String> {
     Ok(report(played(plan, options, false)?, options.judging))
 }
 
-/// Plays a plan; `has_lines`: the history is wanted as text, too.
+/// Simulates a plan without checking it. With `has_lines`, also serialises the history.
 fn played(plan: &Plan, options: &Options, has_lines: bool) -> Result<Played, String> {
     plan.validate()?;
     let plan = &simulated(plan);
@@ -113,12 +112,12 @@ fn no_core(system: &str) -> String {
     format!("`{system}` cannot be simulated: the simulator supports only Squall's built-in stores")
 }
 
-/// Whether a system can be simulated, by its name.
+/// Returns whether the named system can be simulated.
 pub(crate) fn has_core(system: &str) -> bool {
     matches!(system, "quorum" | "raft")
 }
 
-/// The kinds of faults in a plan that cannot be simulated, each with the reason.
+/// Returns the fault kinds in `plan` that cannot be simulated, with the reason for each.
 pub(crate) fn refusals(plan: &Plan) -> BTreeMap<String, String> {
     let refused = plan.schedule.iter().filter_map(|injection| {
         Some((injection.fault.kind().to_owned(), nemesis::refusal(injection)?.to_owned()))
@@ -126,11 +125,10 @@ pub(crate) fn refusals(plan: &Plan) -> BTreeMap<String, String> {
     refused.collect()
 }
 
-/// Checks what a plan asks of its surroundings: what the simulator would pass over in silence is
-/// refused.
+/// Rejects a plan that needs features which the simulator would silently ignore.
 ///
 /// # Errors
-/// One sentence with the reason.
+/// The message names the unsupported system or feature.
 pub(crate) fn check(plan: &Plan) -> Result<(), String> {
     let asked = [
         (plan.has_latency(), "a topology with latencies"),
@@ -147,11 +145,11 @@ pub(crate) fn check(plan: &Plan) -> Result<(), String> {
     }
 }
 
-/// The plan without the faults that cannot be simulated.
+/// Returns `plan` without the faults that cannot be simulated.
 fn simulated(plan: &Plan) -> Plan {
     let mut simulated = plan.clone();
     simulated.leave_out(&refusals(plan));
-    // What could take them is left out.
+    // The faults that would use spare nodes have been left out.
     simulated.spares = 0;
     simulated
 }

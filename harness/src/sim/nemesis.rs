@@ -1,8 +1,8 @@
-//! The schedule of a plan, played on a simulated cluster. The counterpart of `faults/engine.rs`:
-//! the same resolution, the same stages.
+//! Injects a plan's faults into a simulated cluster. The counterpart of `faults/engine.rs`, with
+//! the same target resolution and stages.
 //!
-//! A simulated fault cannot fail to bite, but the code that applies it can be wrong: its probe
-//! looks at the cluster, not at what was asked.
+//! A simulated fault always takes effect, but the code that applies it may have bugs. Probes
+//! therefore inspect the cluster's actual state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,32 +26,31 @@ use crate::plan::Injection;
 use crate::run::faults::ELECTION_BOUND;
 use crate::run::faults::membership::requests::{HEAL_BOUND, INJECT_BOUND};
 
-/// The faults in force.
+/// The fault state of a simulated run.
 #[derive(Debug, Default)]
 pub(super) struct Nemesis {
     world: World,
-    /// The wall clocks that were ever set.
+    /// The wall clocks of all nodes that have had a clock fault.
     clocks: LiteMap<String, Course>,
-    /// What each injection in force came to, by its place in the schedule.
+    /// The resolved targets of each active fault, by schedule index.
     resolved: LiteMap<usize, Resolved>,
-    /// Those among them that the system did not confirm: they may be in force, or be so later.
+    /// Active faults that the system did not confirm. They may have taken effect, or do so later.
     unconfirmed: BTreeSet<usize>,
-    /// Injections that wait for a role that nobody has yet.
+    /// Faults that are waiting for a target, such as a leader, to exist.
     waiting: BTreeSet<usize>,
 }
 
-/// How often a role is looked for, in ns.
+/// Interval between attempts to resolve a waiting fault's targets.
 const POLL_NS: u64 = 50 * NS_PER_MS;
 
 impl Nemesis {
-    /// Whether any fault is in force.
     pub(super) fn is_at_work(&self) -> bool {
         !self.resolved.is_empty()
     }
 }
 
 impl<S: Store> Play<'_, S> {
-    /// The injection at this place is due.
+    /// Injects the fault at `index` in the schedule.
     pub(super) fn inject(&mut self, place: usize) {
         let injection = &self.plan.schedule[place];
         let (id, fault) = (injection.id, &injection.fault);
@@ -78,7 +77,7 @@ impl<S: Store> Play<'_, S> {
         let change = self.nemesis.world.desired().change_from(&before);
         self.change(&change);
         self.nemesis.resolved.insert(place, resolved);
-        // Only the system itself can do it.
+        // Membership and leadership faults have to be carried out by the system.
         if fault.mechanism() == Mechanism::System {
             return self.ask_system(Purpose::Inject(place), &change, INJECT_BOUND);
         }
@@ -88,8 +87,9 @@ impl<S: Store> Play<'_, S> {
         self.applied(place, probe);
     }
 
-    /// Whether a fault that hits nobody may still do so, as in a real run: the last of its kind while
-    /// it can last its full time, others for the time of an election.
+    /// Returns whether a fault without targets may be retried. As in a real run, the last fault of
+    /// its kind waits as long as it can still last its full duration, and others wait for one
+    /// election.
     fn can_wait(&self, place: usize) -> bool {
         let (injection, timing) = (&self.plan.schedule[place], self.plan.timing);
         let election_ms = ELECTION_BOUND.as_millis() as u64;
@@ -100,7 +100,7 @@ impl<S: Store> Play<'_, S> {
         self.cluster.now_ns() + POLL_NS <= self.began_ns + until_ms * NS_PER_MS
     }
 
-    /// The fault at this place is in force.
+    /// Records that the fault at `index` was applied and probed, and schedules its healing.
     fn applied(&mut self, place: usize, probe: Value) {
         let injection = &self.plan.schedule[place];
         let (id, fault) = (injection.id, &injection.fault);
@@ -119,7 +119,7 @@ impl<S: Store> Play<'_, S> {
         self.call_at(self.cluster.now_ns() + injection.for_ms * NS_PER_MS, Timer::Heal(place));
     }
 
-    /// What the system said to a request of ours.
+    /// Records the outcome of a membership or leadership change.
     pub(super) fn was_asked(&mut self, purpose: Purpose, proofs: Vec<Proof>) {
         let unanswered =
             proofs.iter().filter_map(|proof| proof.answered.as_ref()).find(|answered| !answered.ok);
@@ -148,8 +148,8 @@ impl<S: Store> Play<'_, S> {
                     Timer::Heal(place),
                 );
             }
-            // A cluster that takes nobody in is not alive, which is the judge's matter and no
-            // failure of ours.
+            // A cluster that cannot re-add a member has lost liveness. That is for the checker to
+            // report, and is not a harness error.
             (Purpose::Heal(place), _) => {
                 let probe = match proofs.into_iter().next() {
                     Some(proof) => json!({"ok": true, "proof": codec::value(&proof)}),
@@ -162,7 +162,7 @@ impl<S: Store> Play<'_, S> {
         self.calm_down();
     }
 
-    /// The time of the injection at this place is over.
+    /// Heals the fault at `index` in the schedule.
     pub(super) fn heal(&mut self, place: usize) {
         let injection = &self.plan.schedule[place];
         let (id, fault) = (injection.id, &injection.fault);
@@ -177,7 +177,7 @@ impl<S: Store> Play<'_, S> {
         match fault.mechanism() {
             _ if !is_confirmed => self.ask_system(Purpose::Undo, &change, HEAL_BOUND),
             Mechanism::System => self.ask_system(Purpose::Heal(place), &change, HEAL_BOUND),
-            // Those that cannot be simulated were skipped.
+            // Faults that cannot be simulated never get here.
             _ => {
                 self.change(&change);
                 let probe = self.probe(true);
@@ -198,7 +198,7 @@ impl<S: Store> Play<'_, S> {
         self.book.fault(self.cluster.now_ns(), fault.kind(), &stage);
     }
 
-    /// What is asked of the world, with the nodes that are down for other reasons.
+    /// Returns the faults' desired state, extended by the nodes that are down for other reasons.
     fn state_now(&self) -> State {
         let mut now = self.nemesis.world.desired();
         let is_down = |name: &&String| !self.cluster.is_up(self.place_of(name));
@@ -206,7 +206,7 @@ impl<S: Store> Play<'_, S> {
         now
     }
 
-    /// What all nodes that answer say of who leads and who holds a key in use.
+    /// Determines the node roles and key replicas that `query` requires.
     fn find_roles(&self, asks: Asks) -> Roles {
         let leads = |at: &NodeIndex| is_leader(self.store, &self.cluster, *at);
         let leader = self.cluster.nodes().find(leads).filter(|_| asks.leader);
@@ -277,8 +277,8 @@ impl<S: Store> Play<'_, S> {
         }
     }
 
-    /// Whether the cluster is as all faults in force together ask for: who runs, who is stopped,
-    /// which links are cut.
+    /// Checks that the cluster's processes, links and clocks match the desired state of all active
+    /// faults.
     fn probe(&self, does_something: bool) -> Value {
         if !does_something {
             return json!({"ok": false, "reason": "the fault changed nothing"});
@@ -287,7 +287,7 @@ impl<S: Store> Play<'_, S> {
         let unlike = self.names.iter().find(|name| {
             let (at, is_down) = (self.place_of(name), wanted.down.contains(*name));
             let is_paused = wanted.paused.contains(*name) && !is_down;
-            // One that exited by itself is a finding of its own.
+            // A node that exited on its own is reported separately.
             (is_down && self.cluster.is_up(at))
                 || (self.cluster.is_up(at) && self.cluster.is_paused(at) != is_paused)
         });
@@ -321,12 +321,12 @@ impl<S: Store> Play<'_, S> {
     }
 }
 
-/// Times since 1970 in ns fit both until the year 2262.
+/// Converts a Unix time in nanoseconds to `i64`, which is lossless until the year 2262.
 fn signed(ns: u64) -> i64 {
     i64::try_from(ns).unwrap_or(i64::MAX)
 }
 
-/// Why a simulated cluster cannot suffer it; `None` if it can.
+/// Returns why `injection` cannot be simulated, or `None` if it can.
 pub(super) fn refusal(injection: &Injection) -> Option<&'static str> {
     match injection.fault.mechanism() {
         _ if injection.fault.pulse().is_some() => {
@@ -362,7 +362,7 @@ pub(super) fn refusal(injection: &Injection) -> Option<&'static str> {
     }
 }
 
-/// A stage with nothing but its number.
+/// Returns a stage record with no optional fields set.
 fn stage(id: u64, stage: Stage) -> FaultStage {
     FaultStage { id, stage, asked: None, resolved: None, probe: None, reason: None }
 }

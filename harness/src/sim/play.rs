@@ -1,5 +1,4 @@
-//! One simulated run from its start to its end: who asks for which timer, and what the phases are.
-//! The counterpart of `run/mod.rs`.
+//! The event loop of a simulated run: its timers and phases. The counterpart of `run/mod.rs`.
 
 mod operation;
 
@@ -25,87 +24,92 @@ use crate::run::clients::Seat;
 
 pub(super) const NS_PER_MS: u64 = 1_000_000;
 
-/// How long a reset connection takes to be noticed by its client, in ns.
+/// Time until a client notices that its connection was reset.
 const RESET_NS: u64 = 200_000;
 
-/// What happened.
+/// The unchecked output of a simulated run.
 pub(super) struct Played {
     pub(super) history: History,
-    /// The history as text, if it was wanted.
+    /// The serialised history; empty if it was not needed.
     pub(super) lines: Vec<u8>,
     pub(super) logs: Vec<TraceLog>,
     pub(super) trace_hash: u64,
     pub(super) counts: Counts,
 }
 
-/// Who asked for a timer.
+/// The action to take when a simulator timer fires.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Timer {
-    /// A client asks its generator again.
+    /// A client polls its generator again.
     Turn(usize),
-    /// A client waits no longer for its answer, unless it has come.
+    /// The oldest client request may have timed out.
     Deadline,
-    /// A client's connection was reset under this request.
-    Lost { client: usize, request: u64 },
-    /// A client tries its open operation again.
+    /// A client's connection was reset during this request.
+    Lost {
+        client: usize,
+        request: u64,
+    },
+    /// A client retries its pending operation.
     Again(usize),
-    /// The injection at this place of the schedule is due.
+    /// Injects the fault at this schedule index.
     Inject(usize),
-    /// It is over.
+    /// Heals the fault at this schedule index.
     Heal(usize),
-    /// The nemesis asks the system again.
+    /// The nemesis retries the change with this ID.
     Ask(u64),
-    /// The nemesis waits no longer for this answer.
-    Unheard { question: u64, request: u64 },
-    /// The warm-up is over.
+    /// A request of the nemesis times out.
+    Unheard {
+        question: u64,
+        request: u64,
+    },
     Storm,
-    /// The storm is over, by the plan.
+    /// The planned end of the fault phase.
     Calm,
-    /// The load is over.
     Stop,
 }
 
-/// Where a run is.
+/// The current phase of a simulated run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// Warm-up or storm.
+    /// Warm-up or fault phase.
     Load,
-    /// The storm's time is over; a fault may still be in force.
+    /// The fault phase is over, but faults may still be active.
     Calm,
     Recovery,
-    /// No client begins anything any more.
+    /// Clients finish their pending operations and start no new ones.
     Stopping,
     Final,
     Over,
 }
 
-/// A run under way.
+/// The state of a running simulation.
 pub(super) struct Play<'a, S: Store> {
     pub(super) plan: &'a Plan,
     pub(super) store: &'a S,
     workload: OpenWorkload,
     pub(super) cluster: Cluster<S::Core>,
     pub(super) book: Book,
-    /// `n1`, `n2`, …, as the plan counts them.
+    /// Node names in the plan's order: `n1`, `n2`, …
     pub(super) names: Vec<String>,
-    /// The same nodes, as the cluster counts them: by name, so that `n10` comes before `n2`.
+    /// The cluster's index for each entry of `names`. The cluster sorts by name, so `n10` precedes
+    /// `n2`.
     places: Vec<NodeIndex>,
     pub(super) clients: Vec<Client>,
-    /// By which nodes know them.
+    /// The names with which clients identify themselves to nodes.
     client_names: Vec<Text>,
     pub(super) nemesis: Nemesis,
     pub(super) asking: Asking,
     timers: Vec<Timer>,
-    /// Requests by when their clients give them up: (when, client, request). There is a timer for
-    /// the first alone, as most are answered in time.
+    /// Request timeouts as `(deadline, client, request)`, oldest first. Only the first has a timer,
+    /// because most requests are answered in time.
     deadlines: VecDeque<(u64, usize, u64)>,
-    /// Clients that are not done.
+    /// Number of clients that have not finished.
     n_busy: usize,
     pub(super) began_ns: u64,
     phase: Phase,
 }
 
-/// Plays a valid plan. `has_lines`: the history is wanted as text, too.
+/// Simulates a validated plan to its end. With `has_lines`, also serialises the history.
 pub(super) fn play<S: Store>(
     plan: &Plan,
     store: &S,
@@ -241,7 +245,7 @@ impl<S: Store> Play<'_, S> {
             }
             Timer::Stop => {
                 self.phase = Phase::Stopping;
-                // Those that wait for their time have none any more.
+                // Clients that are waiting for their next turn stop immediately.
                 let idle: Vec<usize> = (0..self.clients.len())
                     .filter(|client| self.clients[*client].open.is_none())
                     .collect();
@@ -263,7 +267,7 @@ impl<S: Store> Play<'_, S> {
         }
     }
 
-    /// All connections to a node are reset.
+    /// Resets the connections of all clients with an in-flight request to `node`.
     pub(super) fn reset_connections(&mut self, node: NodeIndex) {
         let at_ns = self.cluster.now_ns() + RESET_NS;
         for client in 0..self.clients.len() {
@@ -285,7 +289,7 @@ impl<S: Store> Play<'_, S> {
         self.reset_connections(node);
     }
 
-    /// A node is ready if it runs: a simulated one serves from its first step.
+    /// Records whether a node is ready. A simulated node is ready whenever it is running.
     fn is_ready(&mut self, at: NodeIndex, when: &str) {
         let ok = self.cluster.is_up(at) && !self.cluster.is_paused(at);
         self.find(&Finding::Ready {
@@ -298,7 +302,7 @@ impl<S: Store> Play<'_, S> {
         });
     }
 
-    /// Begins the recovery once the storm's time is over and nothing is in force.
+    /// Starts the recovery phase once the fault phase is over and all faults are healed.
     pub(super) fn calm_down(&mut self) {
         if self.phase != Phase::Calm || self.nemesis.is_at_work() || self.asking.is_under_way() {
             return;
@@ -314,7 +318,7 @@ impl<S: Store> Play<'_, S> {
         self.call_at(planned_ns.max(least_ns), Timer::Stop);
     }
 
-    /// The last phase: one reader per live node, all keys spread over them.
+    /// Starts the final reads, spreading all keys over the live nodes.
     fn read_everything(&mut self) {
         self.phase = Phase::Final;
         self.enter("final");
@@ -372,7 +376,7 @@ impl<S: Store> Play<'_, S> {
     }
 }
 
-/// Whether a node that answers takes itself for the leader.
+/// Returns whether the node is responsive and considers itself the leader.
 pub(super) fn is_leader<S: Store>(store: &S, cluster: &Cluster<S::Core>, at: NodeIndex) -> bool {
     !cluster.is_paused(at) && cluster.core(at).is_some_and(|core| store.is_leader(core))
 }

@@ -1,4 +1,4 @@
-//! What simulated runs of one plan or system came to.
+//! Aggregates the results of many simulated runs and formats the summary.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -11,42 +11,41 @@ use crate::results::coverage::{Coverage, describe_rare, rare_states};
 use crate::sim::explore::Outcome;
 use crate::statistics::{rate_at_most, wilson};
 
-/// Further seeds of a group that are named.
+/// Maximum number of additional seeds listed for a failure group.
 const SEEDS_MAX: usize = 4;
 
-/// Most runs, in percent, that may prove nothing before all of them together prove too little.
+/// Maximum share of inconclusive runs before the overall verdict becomes `Unknown`.
 const UNDECIDED_PERCENT_MAX: u64 = 1;
 
-/// Everything that was seen.
+/// Aggregated results of many simulated runs.
 pub(crate) struct Explored {
     system: String,
-    /// The command for one run, without its seed.
+    /// The command that reproduces a run, without its seed.
     command: String,
     valid: u64,
-    /// Runs that proved nothing: how many for which reason.
+    /// Number of inconclusive runs, by reason.
     undecided: BTreeMap<String, u64>,
     worst: Verdict,
     groups: BTreeMap<String, Hits>,
     faults: BTreeMap<String, u64>,
-    /// In how many runs each rare state was reached.
+    /// Number of runs that reached each rare state.
     rare: BTreeMap<String, u64>,
     began: Instant,
 }
 
-/// Failures that are taken for the same one.
+/// Simulated runs that are considered to have the same failure.
 pub(crate) struct Hits {
     number: u64,
-    /// The seed of the first.
+    /// Seed of the group's lowest-numbered run.
     pub(crate) seed: u64,
     message: String,
     hits: u64,
     more: Vec<u64>,
-    /// Where the first of them is kept.
+    /// Directory in which that run was saved.
     pub(crate) folder: Option<String>,
 }
 
 impl Explored {
-    /// Nothing yet.
     pub(crate) fn new(system: &str, command: String) -> Explored {
         Explored {
             system: system.to_owned(),
@@ -61,7 +60,7 @@ impl Explored {
         }
     }
 
-    /// Enters run `number`. They may come in any order.
+    /// Adds the result of run `number`. Runs may be added in any order.
     pub(crate) fn take(&mut self, number: u64, seed: u64, outcome: Outcome) {
         let Outcome { verdict, group, message, coverage } = outcome;
         let Coverage { faults, rare, .. } = coverage;
@@ -102,7 +101,7 @@ impl Explored {
         hits.hits += 1;
     }
 
-    /// The groups, to say where an example of each is kept.
+    /// Returns the failure groups, so that the caller can set their run directories.
     pub(crate) fn groups_mut(&mut self) -> impl Iterator<Item = &mut Hits> {
         self.groups.values_mut()
     }
@@ -115,12 +114,11 @@ impl Explored {
         self.undecided.values().sum()
     }
 
-    /// All runs.
     pub(crate) fn runs(&self) -> u64 {
         self.valid + self.invalid() + self.n_undecided()
     }
 
-    /// What all runs together are worth.
+    /// Returns the overall verdict of all runs.
     pub(crate) fn verdict(&self) -> Verdict {
         match self.n_undecided() {
             _ if !self.groups.is_empty() => Verdict::Invalid,
@@ -131,7 +129,7 @@ impl Explored {
     }
 }
 
-/// The summary for a terminal.
+/// Formats the summary for the terminal.
 pub(crate) fn text(explored: &Explored) -> String {
     let mut text = String::new();
     let (runs, groups) = (explored.runs(), explored.groups.len() as u64);
@@ -187,7 +185,7 @@ fn facts(explored: &Explored, decided: u64) -> Vec<String> {
     facts
 }
 
-/// Which faults took effect, and which rare states were reached or not.
+/// Returns summary lines on the faults that took effect and the rare states reached or missed.
 pub(crate) fn effects(
     system: &str,
     faults: &BTreeMap<String, u64>,

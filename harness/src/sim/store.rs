@@ -1,5 +1,4 @@
-//! What the simulation must know of a store: its cores, and what operations are to them. To
-//! simulate another store, write one more [`Store`].
+//! Adapts a store to the simulator. Implement [`SimStore`] to simulate another store.
 
 mod quorum;
 mod raft;
@@ -12,35 +11,36 @@ use squall_workloads::{Ended, Request};
 pub(super) use self::quorum::Quorum;
 pub(super) use self::raft::Raft;
 
-/// A store with its settings.
+/// A configured store that can be simulated.
 pub(super) trait Store {
-    /// The rules of one of its nodes.
+    /// The state machine of one node.
     type Core: Simulated + 'static;
 
-    /// All members, by name.
+    /// Returns all members, sorted by name.
     fn members(&self) -> &Members;
 
-    /// What makes the core of one life of a node, as its command line would. `seed` is the run's.
+    /// Returns a factory that creates a node's core from its index and incarnation, configured as
+    /// by its command line. `seed` is the run's seed.
     fn maker(&self, seed: u64) -> Box<dyn Fn(NodeIndex, u64) -> Self::Core>;
 
-    /// Whether a node takes itself for the leader.
+    /// Returns whether a node considers itself the leader.
     fn is_leader(&self, _core: &Self::Core) -> bool {
         false
     }
 
-    /// Whether a change belongs to a session, which a client opens first.
+    /// Returns whether clients must open a session before they write.
     fn has_sessions(&self) -> bool {
         false
     }
 
-    /// The nodes that hold a key, if the store can say.
+    /// Returns the nodes that replicate a key, if the store can tell.
     fn replicas(&self, _key: &str) -> Option<Vec<String>> {
         None
     }
 
-    /// What a node is asked.
+    /// Converts a workload request to a node message.
     fn request(&self, request: &Request) -> RequestBody;
 
-    /// What an answer is to the client that asked; the same as one on a socket makes of it.
+    /// Converts a node's response to an outcome, exactly as a real client would.
     fn ended(&self, request: &Request, answer: Answer) -> Ended;
 }

@@ -1,5 +1,5 @@
-//! Plans in the simulator: sound settings are valid, each unsound one is found, and a seed does the
-//! same twice.
+//! Tests of simulated runs: sound settings are valid, every unsound setting is detected, and runs
+//! are deterministic for a seed.
 
 mod mixed;
 mod quorum;
@@ -16,22 +16,22 @@ use super::{Delay, Judging, Options, SimReport, World, simulate};
 use crate::plan::{self, Bind, Plan, Timing, WorkloadPlan};
 use crate::systems::SystemPlan;
 
-/// The storm of a run of ten seconds.
+/// The default fault kinds.
 const STORM: [&str; 3] = ["partition", "kill", "pause"];
 
-/// How many seeds a sound store is tried with: a fifth of `all`, or all where `SQUALL_LONG` is set.
+/// Returns the number of seeds to test: `all` if `SQUALL_LONG` is set, otherwise a fifth of it.
 fn seeds(all: u64) -> u64 {
     if std::env::var_os("SQUALL_LONG").is_some() { all } else { all.div_ceil(5) }
 }
 
-/// Tries seeds until `least` of them are found invalid; panics if fewer of all `seeds` are.
+/// Asserts that `is_found` holds for at least `min_found` of the seeds in `0..n_seeds`.
 #[track_caller]
 fn assert_found(least: usize, seeds: u64, is_found: impl Fn(u64) -> bool) {
     let found = (0..seeds).filter(|seed| is_found(*seed)).take(least).count();
     assert!(found >= least, "{found} of {seeds}");
 }
 
-/// A plan of ten seconds with 130 operations a second.
+/// Generates a 10-second plan with 130 operations per second.
 fn plan(
     system: SystemPlan,
     bind: Bind,
@@ -56,8 +56,7 @@ fn plan(
     .expect("every kind finds a place")
 }
 
-/// A world so slow that at this rate many operations overlap, and many are under way when a fault
-/// comes.
+/// Returns a network so slow that many operations overlap each other and the start of a fault.
 fn slow() -> World {
     World {
         peers: Delay { least_ns: 100_000, spread_ns: 10_000_000 },
@@ -79,7 +78,7 @@ fn verdict(report: &SimReport) -> Verdict {
     report.judgement.as_ref().unwrap().verdict
 }
 
-/// What the rules said, for a person.
+/// Formats all findings for an assertion message.
 fn said(report: &SimReport) -> String {
     let findings = report.judgement.iter().flat_map(|judgement| &judgement.findings);
     let lines = findings.map(|finding| {
@@ -96,7 +95,7 @@ fn completed(report: &SimReport) -> usize {
     operations.filter(|operation| operation.outcome == Outcome::Ok).count()
 }
 
-/// How many operations ended how.
+/// Counts the operations by outcome and error kind.
 fn outcomes(report: &SimReport) -> BTreeMap<String, usize> {
     let mut counts = BTreeMap::new();
     for operation in &report.history.operations {

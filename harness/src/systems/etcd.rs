@@ -1,9 +1,9 @@
-//! etcd 3 as a system under test: the program of the distribution, its JSON gateway, and a client
-//! of ours.
+//! etcd 3 as a system under test: the installed binary, driven by Squall's own client through
+//! etcd's JSON gateway.
 //!
-//! Main decision: the gateway (HTTP/1.1 and JSON on the client port) instead of gRPC, whose client
-//! crates need `protoc` to build and retry on their own. The price is a hop inside the node: the
-//! gateway is a gRPC client of the same process.
+//! The gateway (HTTP/1.1 and JSON on the client port) is used instead of gRPC, whose client crates
+//! need `protoc` to build and retry on their own. This costs one extra hop inside the node, because
+//! the gateway is a gRPC client of the same process.
 
 mod client;
 mod members;
@@ -38,20 +38,20 @@ use super::{
 };
 use crate::sandbox::place::NodeCommand;
 
-/// Where clients ask, and where faults between clients and nodes strike.
+/// Port for client requests, which faults between clients and nodes target.
 pub const CLIENT_PORT: u16 = 2379;
 
-/// Where members talk to each other.
+/// Port for traffic between members.
 pub const PEER_PORT: u16 = 2380;
 
-/// etcd's own default, written out because recovery bounds rest on it.
+/// etcd's default heartbeat interval, set explicitly because the recovery bounds depend on it.
 const HEARTBEAT_MS: u64 = 100;
 
-/// A leader is missed after so many heartbeats: 1 s by default, and never less than the ten round
-/// trips that etcd's tuning guide asks for.
+/// Election timeout in heartbeats: 1 s by default, and never less than the ten round trips that
+/// etcd's tuning guide recommends.
 const HEARTBEATS_MISSED: u64 = 10;
 
-/// What `squall list systems` says.
+/// The entry for etcd in `squall list systems`.
 pub(super) const INFO: SystemInfo = SystemInfo {
     name: "etcd",
     about: "etcd 3.4 or newer, as installed on this machine; uses Raft, so every write and every \
@@ -80,13 +80,13 @@ pub struct Settings {
     pub serializable: bool,
 }
 
-/// The known bugs of the system that a history names so; none of another one, and none where members
-/// answer reads by themselves: a stale read is then not a bug.
+/// Returns etcd's known bugs if `system`, the description in a history, names etcd. Returns none
+/// with serializable reads, where a stale read is not a bug.
 pub(crate) fn known_bugs(system: &str) -> Vec<KnownBug> {
     if !system.starts_with("etcd ") || system.contains("serializable reads") {
         return Vec::new();
     }
-    // The one list of them is that of the cluster file for etcd.
+    // The bugs are listed only in the cluster file template for etcd.
     let file = ClusterFile::from_toml(include_str!("templates/etcd.toml"));
     file.map(|file| file.known).unwrap_or_default()
 }
@@ -151,7 +151,7 @@ impl SystemSettings for Settings {
         program::upgrades(from, to)
     }
 
-    /// It does not sync the directory in which its data is created, so it needs a journal.
+    /// etcd does not fsync the parent of its data directory, so it needs a journalling file system.
     fn disk_rules(&self) -> Rules {
         Rules::Ext4Ordered
     }
@@ -186,17 +186,17 @@ pub struct Etcd {
 }
 
 impl Etcd {
-    /// Finds the program and asks it for its version.
+    /// Locates the etcd binary and queries its version.
     ///
     /// # Errors
-    /// When it is not on this machine or too old; one line that says how to get it.
+    /// If etcd is not installed or too old. The one-line message says how to get it.
     pub fn open(settings: Settings) -> Result<Etcd> {
         let (program, version) = find()?;
         Ok(Etcd { settings, program, version, heartbeat_ms: HEARTBEAT_MS })
     }
 
-    /// The same cluster where a packet takes up to `latency_ms` from member to member: a heartbeat
-    /// is sent each round trip at most.
+    /// Adapts the heartbeat interval to a one-way latency of up to `latency_ms` between members, so
+    /// that at most one heartbeat is sent per round trip.
     pub(super) fn across(self, latency_ms: u64) -> Etcd {
         Etcd { heartbeat_ms: HEARTBEAT_MS.max(2 * latency_ms), ..self }
     }
@@ -227,8 +227,7 @@ impl System for Etcd {
         let url = |address: Ipv4Addr, port: u16| format!("http://{address}:{port}");
         let (peer_url, client_url) =
             (url(member.address, PEER_PORT), url(member.address, CLIENT_PORT));
-        // Who enters a cluster that serves has an identity of its own each time, and a folder with
-        // it.
+        // A node that joins a running cluster gets a new identity and data directory each time.
         let (members, state, data) = match peers.entry {
             Some(entry) => {
                 (&entry.members[..], "existing", files.data.join(format!("life-{}", entry.life)))
@@ -239,8 +238,8 @@ impl System for Etcd {
             .iter()
             .map(|peer| format!("{}={}", peer.id, url(peer.address, PEER_PORT)))
             .collect();
-        // Only flags that 3.4, 3.5 and 3.6 all know. Those of the initial cluster are ignored once
-        // the data folder exists.
+        // Use only flags that 3.4, 3.5 and 3.6 all support. etcd ignores the `--initial-*` flags
+        // once the data directory exists.
         let flags = [
             ("--name", member.id.clone()),
             ("--data-dir", data.display().to_string()),
@@ -262,8 +261,8 @@ impl System for Etcd {
     fn status<'a>(&'a self, member: &'a Member) -> Ask<'a, Result<NodeStatus>> {
         Box::pin(async move {
             let standing = standing(member).await?;
-            // Health goes through a majority, so that it is asked last and its failure hides
-            // nothing that the member knows by itself.
+            // The health check needs a quorum. Query it last, so that its failure does not hide the
+            // member's local status.
             let health = http::get(endpoint(member.address), "/health", ASK_TIMEOUT).await;
             Ok(node_status(&standing, health))
         })
@@ -271,7 +270,7 @@ impl System for Etcd {
 
     fn wall_clock<'a>(&'a self, member: &'a Member) -> Ask<'a, Result<Option<WallClock>>> {
         Box::pin(async move {
-            // Answered by the member alone, whoever leads.
+            // The member serves `/version` locally, with or without a leader.
             let response = http::get(endpoint(member.address), "/version", ASK_TIMEOUT).await?;
             Ok(response.date.as_deref().and_then(wall_clock_in))
         })
@@ -289,8 +288,9 @@ impl System for Etcd {
         members::CHANGE_BOUND
     }
 
-    /// etcd refuses changes until its members were connected for some seconds. So the last one
-    /// waits until nothing else is wrong, and until the members after any other change.
+    /// etcd rejects membership changes until its members have been connected for some seconds. The
+    /// deadline therefore counts from the end of the fault phase or the previous change, whichever
+    /// is later.
     fn last_change_deadline(&self, storm_end: Instant, moved: Option<Instant>) -> Option<Instant> {
         let calm = moved.map_or(storm_end, |moved| moved.max(storm_end));
         Some(calm + members::CHANGE_BOUND)
@@ -317,8 +317,7 @@ impl System for Etcd {
         Box::pin(members::transfer(leader, to.address))
     }
 
-    /// What it calls its index is that of the last entry it knows to be committed; how far its log
-    /// goes beyond that no member says.
+    /// etcd's `raftIndex` is the commit index; members do not report their last log index.
     fn position<'a>(&'a self, member: &'a Member) -> Ask<'a, Result<Position>> {
         Box::pin(async move {
             let figures = standing(member).await?.figures;
@@ -338,7 +337,7 @@ impl System for Etcd {
     }
 }
 
-/// The `Date` of a response: a time in whole seconds (RFC 9110, section 5.6.7).
+/// Parses an HTTP `Date` header, which has whole seconds (RFC 9110, section 5.6.7).
 fn wall_clock_in(date: &str) -> Option<WallClock> {
     let date = chrono::DateTime::parse_from_rfc2822(date).ok()?;
     Some(WallClock { shown_ns: date.timestamp_nanos_opt()?, grain_ns: 1_000_000_000 })

@@ -1,8 +1,8 @@
-//! Questions to a store over HTTP/1.1: one at a time over one kept connection, the answer bounded,
-//! nothing sent twice.
+//! A minimal HTTP/1.1 client for stores: one request at a time on a persistent connection, with
+//! bounded responses and no retries.
 //!
-//! This is `hyper`'s single connection. Its pooled client, like most, reconnects and asks again by
-//! itself, and a write that is sent again writes its value twice.
+//! It uses `hyper`'s single-connection API. Pooled clients, including `hyper`'s, reconnect and
+//! retry on their own, which can apply a write twice.
 
 use std::error::Error;
 use std::io;
@@ -23,22 +23,22 @@ use tokio::task::JoinHandle;
 
 use crate::tasks;
 
-/// Longest head of a response, in bytes.
+/// Maximum size of a response's status line and headers.
 const HEAD_BYTES_MAX: usize = 16 << 10;
 
-/// Longest body of a response, in bytes.
+/// Maximum size of a response body.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
-/// Why no response can be had from a connection any more.
+/// An error that makes an HTTP connection unusable.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HttpError {
     /// The connection broke or could not be made.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The peer sent something that is no response this client knows.
+    /// The peer sent something that is not a valid HTTP response.
     #[error("malformed HTTP response: {0}")]
     Malformed(String),
-    /// The peer sent more than a bound allows: of its head or its body.
+    /// The named part of the response, `head` or `body`, exceeds its size limit.
     #[error("the {0} of the HTTP response is too long")]
     TooLong(&'static str),
 }
@@ -60,38 +60,38 @@ impl From<hyper::Error> for HttpError {
     }
 }
 
-/// A final response, read to its end.
+/// A complete, final (not 1xx) HTTP response.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Response {
-    /// 200 to 599.
+    /// The status code, from 200 to 599.
     pub(crate) status: u16,
-    /// When the peer says it answered, as it wrote it.
+    /// The `Date` header, unparsed.
     pub(crate) date: Option<String>,
-    /// Where the peer sends whoever asked.
+    /// The `Location` header of a redirect.
     pub(crate) location: Option<String>,
-    /// Decoded from its framing.
+    /// The body, with any chunked encoding removed.
     pub(crate) body: Vec<u8>,
 }
 
 #[cfg(test)]
 impl Response {
-    /// A response that need not be read.
+    /// Builds a response without headers, for tests.
     pub(crate) fn of(status: u16, body: impl AsRef<[u8]>) -> Response {
         Response { status, date: None, location: None, body: body.as_ref().to_vec() }
     }
 }
 
-/// One connection to one server.
+/// A persistent HTTP/1.1 connection to one server.
 pub(crate) struct Connection {
     sender: SendRequest<Full<Bytes>>,
-    /// Reads and writes for the sender.
+    /// The background task that performs the socket I/O for `sender`.
     driver: JoinHandle<()>,
-    /// The same socket, to ask the kernel about it.
+    /// A duplicate of the socket, used to peek for EOF or unexpected data.
     socket: OwnedFd,
     host: SocketAddr,
     next: Option<Request<Full<Bytes>>>,
-    /// False from the first byte of a request to the last byte of its response: an exchange that
-    /// was dropped half-way leaves it so.
+    /// False from the first byte of a request to the last byte of its response, so a cancelled
+    /// exchange leaves the connection unusable.
     in_step: bool,
 }
 
@@ -103,22 +103,22 @@ impl Connection {
             .map_err(|_| late("connection"))??;
         stream.set_nodelay(true)?;
         let socket = stream.as_fd().try_clone_to_owned()?;
-        // Sends nothing yet.
+        // The handshake sends no bytes.
         let (sender, connection) = Builder::new()
             .max_buf_size(HEAD_BYTES_MAX)
             .handshake(TokioIo::new(stream))
             .await
             .map_err(io::Error::other)?;
-        // What goes wrong here, the exchange says too.
+        // Ignore errors here; `exchange` reports them too.
         let driver = tasks::spawn(async move { drop(connection.await) });
         Ok(Connection { sender, driver, socket, host, next: None, in_step: true })
     }
 
-    /// Whether the next request can go over this connection: the last one was answered in full, and
-    /// the peer has neither closed it nor sent what nobody asked for. Only a hint about the peer,
-    /// which may close it right after.
+    /// Returns whether another request can be sent: the last response was read in full, and the
+    /// peer has neither closed the connection nor sent unsolicited data. The peer may still close
+    /// it right afterwards.
     pub(crate) fn is_usable(&self) -> bool {
-        // The kernel is asked too: what tokio knows of a socket is as old as its last turn.
+        // Peek at the socket too, because tokio's view is only as recent as its last poll.
         let peeked = recv(&self.socket, &mut [0u8; 1][..], RecvFlags::PEEK | RecvFlags::DONTWAIT);
         self.in_step && !self.sender.is_closed() && matches!(peeked, Err(Errno::WOULDBLOCK))
     }
@@ -136,10 +136,10 @@ impl Connection {
         self.next = Some(request);
     }
 
-    /// Prepares any request; [`Connection::exchange`] sends it.
+    /// Prepares an arbitrary request; [`Connection::exchange`] sends it.
     ///
     /// # Errors
-    /// If the path is not one.
+    /// If `path` is not a valid URI.
     pub(crate) fn encode(
         &mut self,
         method: Method,
@@ -163,11 +163,10 @@ impl Connection {
         request.body(Full::new(body)).expect("paths and addresses of ours are valid")
     }
 
-    /// Sends the prepared request, once, and reads the response to its end. The caller sets the time
-    /// limit.
+    /// Sends the prepared request once and reads the whole response. The caller sets the timeout.
     ///
     /// # Errors
-    /// The request may have arrived all the same. The connection is of no use afterwards.
+    /// After an error the request may still have arrived, and the connection is unusable.
     pub(crate) async fn exchange(&mut self) -> Result<Response, HttpError> {
         let request =
             self.next.take().ok_or_else(|| io::Error::other("there is no request to send"))?;
@@ -189,7 +188,7 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        // A request that nobody waits for any more must not keep its connection.
+        // Close the connection even if an abandoned request is still in flight.
         self.driver.abort();
     }
 }
@@ -202,7 +201,7 @@ fn body_error(error: Box<dyn Error + Send + Sync>) -> HttpError {
     }
 }
 
-/// Asks one question over a connection of its own, within `timeout`.
+/// Sends a GET on a new connection and waits up to `timeout` for the response.
 pub(crate) async fn get(
     host: SocketAddr,
     path: &str,
@@ -211,7 +210,7 @@ pub(crate) async fn get(
     ask(host, timeout, |connection| connection.encode_get(path)).await
 }
 
-/// Posts one JSON text over a connection of its own, within `timeout`.
+/// Sends a JSON POST on a new connection and waits up to `timeout` for the response.
 pub(crate) async fn post(
     host: SocketAddr,
     path: &str,
@@ -246,7 +245,7 @@ mod tests {
 
     use super::*;
 
-    /// What etcd 3.4.23 answers to a put without a quorum, trailers and all.
+    /// The response of etcd 3.4.23 to a put without a quorum, including trailers.
     const REFUSAL: &[u8] =
         b"HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/json\r\n\
         Trailer: Grpc-Trailer-Content-Type\r\nTransfer-Encoding: chunked\r\n\r\n\
@@ -264,8 +263,8 @@ mod tests {
             .block_on(future)
     }
 
-    /// Answers each connection's requests with `reply`, `times` times, then closes it; gives the
-    /// address and what it read.
+    /// Accepts one connection and answers `times` requests with `reply`. Returns the server's
+    /// address and a task that yields the bytes received.
     async fn serve(reply: Vec<u8>, times: usize) -> (SocketAddr, JoinHandle<Vec<u8>>) {
         let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
             .await
@@ -277,7 +276,7 @@ mod tests {
             let mut length = 0;
             for _ in 0..times {
                 length += stream.read(&mut heard[length..]).await.expect("a request");
-                // Who has heard enough goes.
+                // The client may close the connection before reading everything.
                 let _ = stream.write_all(&reply).await;
             }
             heard.truncate(length);

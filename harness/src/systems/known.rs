@@ -1,5 +1,5 @@
-//! Published bugs of databases by which a client can see what it must never see. A cluster file lists
-//! those of its database, and a broken promise names the ones that can explain it.
+//! Published consistency bugs of databases. A cluster file lists those of its database, and the
+//! report of a violation names the ones that could explain it.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::parse::fault::fault_info;
 
-/// In `after`: any end of a process that it did not choose.
+/// The `after` entry that matches any abrupt termination of a node.
 const CRASH: &str = "crash";
 
-/// Faults that end a node's processes without a warning.
+/// Faults that terminate a node's processes without warning.
 const CRASHES: [&str; 5] = ["kill", "restart-storm", "power", "torn", "memory"];
 
 /// A phrase in violation messages that was reworded, as (old, new). Released cluster files have the
@@ -43,40 +43,40 @@ pub struct KnownBug {
     pub nodes: Option<String>,
 }
 
-/// What a run was, as far as it decides which bugs can show.
+/// The facts about a run that determine which known bugs can explain its violation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Ran {
-    /// What the history says of the system, with its version.
+    /// The system's description in the history, including its version.
     pub(crate) system: String,
-    /// Members of the cluster.
+    /// Number of nodes in the cluster.
     pub(crate) nodes: usize,
-    /// The kinds of faults that struck.
+    /// The kinds of fault that took effect.
     pub(crate) faults: BTreeSet<String>,
-    /// Whether a node ended that nobody asked to end.
+    /// Whether a node exited unexpectedly.
     pub(crate) has_crashed: bool,
-    /// What the judge says.
+    /// The checker's violation message.
     pub(crate) verdict: String,
 }
 
-/// A known bug of the release that ran.
+/// A known bug of the tested release that could explain a violation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Explanation {
-    /// Where it was published.
+    /// The URL or issue reference of the bug report.
     pub reference: String,
-    /// What it does.
+    /// A one-sentence description of the bug.
     pub about: String,
-    /// The first release of the same line without it.
+    /// The first release in the same series that fixes the bug.
     pub fixed_in: String,
 }
 
-/// A release by its numbers: `3.4.23`.
+/// The numeric components of a version such as `3.4.23`.
 type Release = Vec<u32>;
 
 impl KnownBug {
-    /// Checks what the types cannot.
+    /// Checks the entry's release ranges, node counts and fault names.
     ///
     /// # Errors
-    /// One sentence with the word at fault.
+    /// One sentence that names the invalid value.
     pub(crate) fn validate(&self) -> Result<(), String> {
         let wrong = |what: String| format!("`known` entry for {}: {what}", self.source);
         if self.releases.is_empty() {
@@ -100,14 +100,14 @@ impl KnownBug {
         kinds.try_for_each(|kind| fault_info(kind).map(drop)).map_err(wrong)
     }
 
-    /// The first release of this line without it; `None` if this release does not have it.
+    /// Returns the release that fixes the bug in this series; `None` if `release` is unaffected.
     fn fixed_in(&self, release: &Release) -> Option<String> {
         let ranges = self.releases.iter().filter_map(|range| Some((read_range(range)?, range)));
         let mut has = ranges.filter(|((from, fixed), _)| from <= release && release < fixed);
         has.next().and_then(|(_, range)| Some(range.split_once("..")?.1.to_owned()))
     }
 
-    /// How well it fits: the number of its conditions that the run meets. `None` if it misses one.
+    /// Returns how many of the bug's conditions the run meets; `None` if it fails any of them.
     fn fit(&self, ran: &Ran) -> Option<usize> {
         let struck = |kind: &String| {
             let is_crash = || ran.has_crashed || CRASHES.iter().any(|it| ran.faults.contains(*it));
@@ -126,7 +126,7 @@ impl KnownBug {
     }
 }
 
-/// The known bugs that can explain a violation in such a run, the likeliest first.
+/// Returns the known bugs that could explain the run's violation, most likely first.
 pub(crate) fn explanations(known: &[KnownBug], ran: &Ran) -> Vec<Explanation> {
     let Some(release) = release_in(&ran.system) else { return Vec::new() };
     let mut found: Vec<(usize, Explanation)> = known
@@ -137,7 +137,7 @@ pub(crate) fn explanations(known: &[KnownBug], ran: &Ran) -> Vec<Explanation> {
             Some((bug.fit(ran)?, Explanation { reference, about, fixed_in }))
         })
         .collect();
-    // Equal ones stay as the file has them.
+    // The sort is stable, so ties keep the file's order.
     found.sort_by_key(|(fit, _)| std::cmp::Reverse(*fit));
     found.into_iter().map(|(_, explanation)| explanation).collect()
 }
@@ -165,9 +165,10 @@ fn read_nodes(text: &str) -> Option<(usize, Option<usize>)> {
     }
 }
 
-/// `12.3` of `postgres (postgres (PostgreSQL) 12.3), 1 nodes`, and `3.4.23` of `etcd 3.4.23, …`.
+/// Extracts the version from a system description, such as `12.3` from `postgres (postgres
+/// (PostgreSQL) 12.3), 1 nodes` or `3.4.23` from `etcd 3.4.23, …`.
 fn release_in(system: &str) -> Option<Release> {
-    // The name of a cluster file may hold numbers, too.
+    // Skip the cluster file's name, which may contain numbers too.
     let said = system.split_once(" (").map_or(system, |(_, said)| said);
     let words = said.split(|letter: char| !(letter.is_ascii_alphanumeric() || letter == '.'));
     let numbers = |word: &str| -> Option<Release> {
@@ -191,7 +192,7 @@ mod tests {
         ClusterFile::from_toml(include_str!("templates/etcd.toml")).expect("it is right").known
     }
 
-    /// The numbers of the issues that can explain a violation of this release.
+    /// Returns the numbers of the etcd issues that could explain a violation in this release.
     fn named(version: &str, nodes: usize, has_crashed: bool) -> Vec<String> {
         let system = format!("etcd {version}, linearizable reads, {nodes} nodes");
         let verdict = "key `k1` is not linearizable".to_owned();

@@ -1,8 +1,8 @@
-//! Databases under test: one file each, behind one interface.
+//! Adapters for the databases under test, each of which implements [`System`].
 //!
-//! A system says how its nodes are started, when they are ready, how a client talks to them, and
-//! what it can do ([`Capability`]); it never injects and never judges. To add a database, write one
-//! file here and enter it in [`SYSTEMS`] and [`SystemPlan`].
+//! An adapter defines how nodes start, when they are ready, how clients talk to them and which
+//! features they have ([`Capability`]). It neither injects faults nor checks histories. To add a
+//! database, write a module here and register it in [`SYSTEMS`] and [`SystemPlan`].
 
 pub mod cluster_file;
 pub mod etcd;
@@ -34,30 +34,30 @@ pub use self::settings::SystemPlan;
 pub(crate) use self::settings::SystemSettings;
 use crate::sandbox::place::NodeCommand;
 
-/// How long a node that joins may take, where a system does not say otherwise. It is started, gets
-/// all that the others have, and only then is decided on.
+/// Default timeout for a node to join, which includes starting, catching up and committing the
+/// change.
 const JOIN_BOUND: Duration = Duration::from_secs(5);
 
-/// A boxed future, so that systems can be trait objects.
+/// A boxed future, which lets [`System`] be used as a trait object.
 pub type Ask<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// A member of the cluster as its peers and clients see it.
+/// The name and address of a cluster node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// `n1`, `n2`, …
+    /// The node's name, such as `n1`.
     pub id: String,
-    /// Its address inside the sandbox.
+    /// The node's address in the sandbox.
     pub address: Ipv4Addr,
 }
 
-/// Who is to be in a cluster with a node that is started.
+/// The cluster membership that a node is started with.
 #[derive(Debug, Clone, Copy)]
 pub struct Peers<'a> {
-    /// The members at first.
+    /// The initial members.
     pub founders: &'a [Member],
-    /// Nodes that faults let join later.
+    /// Spare nodes that faults may add later.
     pub spares: &'a [Member],
-    /// For a node that was announced to a cluster that serves: what it joins.
+    /// Set if the node was announced to a running cluster and joins it.
     pub entry: Option<&'a Entry>,
 }
 
@@ -67,137 +67,136 @@ impl<'a> From<&'a [Member]> for Peers<'a> {
     }
 }
 
-/// How a node entered a cluster that served already.
+/// Describes how a node joined a running cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// Counts the node's entries, from 1: each begins with an empty folder.
+    /// How often the node has joined, counting from 1. Each join starts with an empty data
+    /// directory.
     pub life: u32,
-    /// Who was a member when it was announced, itself among them.
+    /// The members at the time of the announcement, including this node.
     pub members: Vec<Member>,
 }
 
-/// How nodes get into a cluster that serves.
+/// How a system adds nodes to a running cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Joining {
-    /// They run, with whatever data they have, and then are made members.
+    /// A node starts first, with any data it has, and is then added.
     Started,
-    /// They are announced, are started with nothing, learn, and then are made members. Who was
-    /// taken out ends, and never comes back under its old identity.
+    /// A node is added as a learner, started without data, and then promoted. A removed node exits
+    /// and never returns under its old identity.
     Announced,
 }
 
-/// Where a node keeps its things; all inside its folder of the run.
+/// The paths of a node's files, all in its subdirectory of the run directory.
 #[derive(Debug, Clone)]
 pub struct NodeFiles {
-    /// Durable state.
+    /// The data directory, for durable state.
     pub data: PathBuf,
-    /// Event trace, outside the data folder.
+    /// The event trace, which is outside the data directory.
     pub trace: PathBuf,
-    /// The socket at which a node that writes a trace is kept, below the folder it runs in; none:
-    /// nobody waits for its events.
+    /// Name of the gate socket in the node's working directory, through which triggers hold the
+    /// node at a trace event. `None` if there are no triggers.
     pub gate: Option<&'static str>,
 }
 
-/// What a node says of itself when asked.
+/// A node's response to a status query.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeStatus {
-    /// Whether it serves.
+    /// Whether the node serves requests.
     pub ready: bool,
-    /// What it said, in one line.
+    /// A one-line summary of the response.
     pub said: String,
-    /// Counts its starts where the system has such a number.
+    /// The node's start count, if the system has one.
     pub incarnation: Option<u64>,
-    /// Figures for the report: `queue_depth_max`, `slowest_fsync_us`, `keys`, …
+    /// Metrics for the report, such as `queue_depth_max`, `slowest_fsync_us` and `keys`.
     pub figures: BTreeMap<String, u64>,
 }
 
-/// What a node's wall clock shows, as the node itself says.
+/// A wall clock reading reported by a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WallClock {
-    /// The time it shows, in ns since 1970.
+    /// The reported time, in nanoseconds since the Unix epoch.
     pub shown_ns: i64,
-    /// The node cuts it down to a multiple of this.
+    /// The resolution to which the node truncates the time.
     pub grain_ns: i64,
 }
 
-/// Where a member of a cluster with leaders stands.
+/// A node's view of leadership and cluster membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Standing {
-    /// Whether it takes itself for the leader.
+    /// Whether the node considers itself the leader.
     pub leads: bool,
-    /// The term, epoch or ballot it is in.
+    /// The node's current term, epoch or ballot.
     pub term: u64,
-    /// The nodes that vote, as far as it knows: by name, or by address where they have told no name
-    /// yet.
+    /// The voters, by name, or by address for those that have not published a name yet.
     pub voters: Vec<String>,
-    /// Nodes that are members and do not vote.
+    /// Non-voting members.
     pub learners: Vec<String>,
-    /// Whether that may still be taken back, or is on the way to something else.
+    /// Whether this configuration is uncommitted or transitional.
     pub changing: bool,
 }
 
-/// Where a member stands among the others that may lead.
+/// A node's candidacy and log position, used to choose fault targets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Position {
-    /// Whether it asks to be the leader; `false` if it does not tell.
+    /// Whether the node is a candidate; `false` if it does not report that.
     pub campaigns: bool,
-    /// The term and the index of the last entry that it tells of.
+    /// Term and index of the node's last log entry, if reported.
     pub log_end: Option<(u64, u64)>,
 }
 
-/// What a system did about a request of the nemesis.
+/// The outcome of a membership or leadership request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Asked {
-    /// It is done.
+    /// The request was carried out.
     Done,
-    /// It is not done, and this request will not do it; asked again, the same may be done.
+    /// The request was refused for now; a retry may succeed.
     NotYet(String),
-    /// It is not done, and this request will not do it.
+    /// The request was refused permanently.
     Refused(String),
-    /// It may be done, or be done later.
+    /// The outcome is indeterminate: the request may have taken effect, or do so later.
     Unknown(String),
 }
 
-/// What clients are going to do.
+/// Describes the workload that clients will run, so that a system can prepare for it.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct ClientWork {
-    /// What they ask.
+    /// The functions that clients will invoke.
     pub functions: Vec<Function>,
-    /// Which transactions they do, if any.
+    /// The kind of transactions that clients will run, if any.
     pub transactions: Option<TransactionKind>,
-    /// How many there are.
+    /// Number of clients.
     pub clients: u32,
-    /// A file for what programs of theirs complain about.
+    /// Log file for the error output of client programs.
     pub log: PathBuf,
 }
 
 /// A database under test with its settings.
 pub trait System: Send + Sync {
-    /// The system and its settings in one phrase: `quorum N=3 R=2 W=2`.
+    /// Returns a short description of the system and its settings, such as `quorum N=3 R=2 W=2`.
     fn describe(&self) -> String;
 
-    /// Programs that must stay reachable inside the sandbox.
+    /// Returns the programs that must stay reachable inside the sandbox.
     fn binaries(&self) -> Vec<PathBuf> {
         Vec::new()
     }
 
-    /// The command that runs one node, a member from the first or one that joins. A restart gets
-    /// the same command.
+    /// Returns the command that runs an initial or joining node. A restart uses the same command.
     fn command(&self, member: &Member, peers: Peers<'_>, files: &NodeFiles) -> NodeCommand;
 
-    /// Asks a node how it is.
+    /// Queries a node's status.
     fn status<'a>(&'a self, member: &'a Member) -> Ask<'a, Result<NodeStatus>>;
 
-    /// A client that talks to this member and to no other.
+    /// Creates a client that talks only to `member`.
     fn client(&self, member: &Member, name: &str) -> Box<dyn StoreClient>;
 
-    /// Whether clients can be sent to this member. After [`System::begin`], at least one serves them.
+    /// Returns whether `member` accepts clients. After [`System::begin`], at least one member does.
     fn serves_clients(&self, _member: &Member) -> bool {
         true
     }
 
-    /// The nodes that hold a key, if the system can say; asked of any member.
+    /// Asks a member which nodes replicate a key. Returns `None` if the system cannot tell.
     fn replicas<'a>(
         &'a self,
         _member: &'a Member,
@@ -206,40 +205,40 @@ pub trait System: Send + Sync {
         Box::pin(async { Ok(None) })
     }
 
-    /// Whether this member takes itself for the leader, if the system has one.
+    /// Returns whether a member considers itself the leader, or `None` if that is unknown.
     fn is_leader<'a>(&'a self, _member: &'a Member) -> Ask<'a, Result<Option<bool>>> {
         Box::pin(async { Ok(None) })
     }
 
-    /// Whether this member asks to lead and how far its log goes, as far as it tells.
+    /// Returns a member's candidacy and log position, as far as it reports them.
     fn position<'a>(&'a self, _member: &'a Member) -> Ask<'a, Result<Position>> {
         Box::pin(async { Ok(Position::default()) })
     }
 
-    /// What the member's wall clock shows, if it tells.
+    /// Reads a member's wall clock, if the system exposes it.
     fn wall_clock<'a>(&'a self, _member: &'a Member) -> Ask<'a, Result<Option<WallClock>>> {
         Box::pin(async { Ok(None) })
     }
 
-    /// Where a member stands, if the system has leaders and can change its members.
+    /// Returns a member's view of the cluster, if the system has leaders and membership changes.
     fn standing<'a>(&'a self, _member: &'a Member) -> Ask<'a, Result<Option<Standing>>> {
         Box::pin(async { Ok(None) })
     }
 
-    /// How nodes get into a cluster that serves, if they can.
+    /// Returns how the system adds nodes to a running cluster.
     fn joining(&self) -> Joining {
         Joining::Started
     }
 
-    /// How long a node that joins may take to be a member, and then to serve, before the fault that
-    /// lets it counts as skipped. Where nodes are announced, so long may any member take to come or
-    /// to go.
+    /// Returns how long a joining node may take to become a member, and again to serve, before the
+    /// fault counts as skipped. With [`JoinMode::Announced`] it applies to every addition and
+    /// removal.
     fn join_bound(&self) -> Duration {
         JOIN_BOUND
     }
 
-    /// Until when the last change of the members in a storm may wait for the others, if the system
-    /// needs longer for it than for other faults. `moved` says when a member came or went last.
+    /// Returns an extended deadline for the last membership change of the fault phase, if the
+    /// system needs one. `moved` is the time of the most recent change.
     fn last_change_deadline(
         &self,
         _storm_end: Instant,
@@ -248,8 +247,8 @@ pub trait System: Send + Sync {
         None
     }
 
-    /// Asks the leader to make these nodes members, and to take those out, all at once if it can.
-    /// Where nodes are announced it announces them.
+    /// Asks the leader to add and remove members, atomically if possible. With
+    /// [`JoinMode::Announced`], this only announces the added nodes.
     fn change_members<'a>(
         &'a self,
         _leader: &'a Member,
@@ -259,34 +258,34 @@ pub trait System: Send + Sync {
         Box::pin(async { Asked::Refused("this system does not support membership changes".into()) })
     }
 
-    /// Asks the leader to let a node vote that was announced and learns.
+    /// Asks the leader to promote a learner to a voter.
     fn promote<'a>(&'a self, _leader: &'a Member, _member: &'a Member) -> Ask<'a, Asked> {
         Box::pin(async { Asked::Refused("this system does not support learners".into()) })
     }
 
-    /// Asks the leader to hand its leadership to `to`.
+    /// Asks the leader to transfer leadership to `to`.
     fn transfer<'a>(&'a self, _leader: &'a Member, _to: &'a Member) -> Ask<'a, Asked> {
         Box::pin(async {
             Asked::Refused("this system does not support leadership transfer".into())
         })
     }
 
-    /// The port on which every node is to serve, where a person has written how it is started: he may
-    /// have written another one there.
+    /// Returns the port on which nodes must serve, if the user wrote their start command and may
+    /// have given a different one there.
     fn port(&self) -> Option<u16> {
         None
     }
 
-    /// Gives a member another TLS certificate, from its next start on: a new one, or one that has
-    /// expired.
+    /// Issues a new TLS certificate, valid or already expired, that `member` uses from its next
+    /// start.
     ///
     /// # Errors
-    /// If it has none, or if none can be made.
+    /// If the member has no certificate or none can be created.
     fn certify(&self, member: &Member, _has_expired: bool) -> Result<()> {
         Err(anyhow::anyhow!("{} does not use TLS certificates issued by this run", member.id))
     }
 
-    /// Which certificate a member shows.
+    /// Checks which TLS certificate `member` presents.
     fn shown_certificate(&self, member: &Member) -> cluster_file::Shown {
         cluster_file::Shown::Nothing(format!(
             "{} does not use TLS certificates issued by this run",
@@ -294,12 +293,13 @@ pub trait System: Send + Sync {
         ))
     }
 
-    /// What is to be done once when all members are ready, before clients ask. Runs where they do.
+    /// Performs one-time set-up after all members are ready and before the workload. Runs in the
+    /// clients' network namespace.
     fn begin<'a>(&'a self, _members: &'a [Member], _work: &'a ClientWork) -> Ask<'a, Result<()>> {
         Box::pin(async { Ok(()) })
     }
 
-    /// Tries what some clients are going to ask beside that, on the healthy cluster.
+    /// Smoke-tests the operations of a further workload on the healthy cluster.
     fn try_more<'a>(
         &'a self,
         _members: &'a [Member],
@@ -308,36 +308,36 @@ pub trait System: Send + Sync {
         Box::pin(async { Ok(()) })
     }
 
-    /// The files that all nodes begin with, if they have a file tree of their own: what they change in it
-    /// lies beside their data.
+    /// Returns the image directory that nodes start from, if they have their own root file system.
+    /// Changes to it are stored outside the data directory.
     fn first_files(&self) -> Option<PathBuf> {
         None
     }
 
-    /// Whether the nodes write event traces.
+    /// Returns whether the nodes write event traces.
     fn traces(&self) -> bool {
         false
     }
 }
 
-/// What `squall list systems` says of one.
+/// A system's entry in `squall list systems`.
 pub struct SystemInfo {
-    /// The name to type.
+    /// The name used on the command line.
     pub name: &'static str,
-    /// One line.
+    /// A one-line description.
     pub about: &'static str,
-    /// Settings and the verdict each is expected to get.
+    /// Pairs of settings and their expected verdict.
     pub expected: &'static [(&'static str, &'static str)],
-    /// Faults it claims to survive.
+    /// The faults that the system claims to tolerate.
     pub fault_model: &'static str,
-    /// Whether it can run here; else how to get it.
+    /// Checks whether the system can run on this machine; the error says how to install it.
     pub available: fn() -> Result<(), String>,
 }
 
-/// All systems.
+/// All systems that have a built-in adapter.
 pub const SYSTEMS: &[SystemInfo] = &[quorum::INFO, raft::INFO, etcd::INFO];
 
-/// Checks that a planted bug is one of this store's, and that this build holds it.
+/// Checks that a planted bug belongs to `store` and is compiled into this build.
 fn validate_bug(bug: Option<Bug>, store: Store) -> Result<(), String> {
     let Some(bug) = bug else { return Ok(()) };
     if bug.store() != store {
@@ -349,10 +349,10 @@ fn validate_bug(bug: Option<Bug>, store: Store) -> Result<(), String> {
     Planted::new(Some(bug)).map(|_| ())
 }
 
-/// How long one question to a node may take.
+/// Timeout for one status or administrative request to a node.
 pub(crate) const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Looks a program up in the usual folders.
+/// Searches for a program in `PATH` and then in the standard system directories.
 pub(crate) fn find_program(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let usual = ["/usr/local/bin", "/usr/bin", "/bin", "/usr/sbin", "/sbin"].map(PathBuf::from);

@@ -1,7 +1,7 @@
-//! The program under test: where it is, which version it is, and the hash of its file.
+//! Identifies the program under test by its path, version and SHA-256 hash.
 //!
-//! A plan depends on no machine, so the program stands beside it: in a file of the run folder, in
-//! the history's header and in the report.
+//! Plans are machine-independent, so the program is recorded separately: in a file in the run
+//! directory, in the history's header and in the report.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -22,82 +22,82 @@ use crate::image::{self, Unpacked};
 use crate::release::{self, Release};
 use crate::results::{RunFolder, stored};
 
-/// Field of a history's header that holds the [`Program`] which the user named.
+/// The history header field that holds the [`TestedProgram`] which the user specified.
 pub(crate) const PROGRAM: &str = "program";
 
-/// The field with the format of `program.json`.
+/// Name of the format version field in `program.json`.
 pub(crate) const PROGRAM_FORMAT: &str = "squall_program";
 
-/// How long a program may take to say its version.
+/// Timeout of `PROGRAM --version`.
 const VERSION_BOUND: Duration = Duration::from_secs(5);
 
-/// Most that is read of what it says.
+/// Maximum number of bytes read from a program's output.
 const SAID_BYTES_MAX: u64 = 4096;
 
-/// A program under test.
+/// The identity of the program under test.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Program {
-    /// Absolute.
+    /// Absolute path of the executable.
     pub(crate) path: PathBuf,
     pub(crate) version: String,
-    /// Of its file, in hexadecimal digits.
+    /// SHA-256 of the executable, in hexadecimal.
     pub(crate) sha256: String,
-    /// Whether the user named it; else it is what the system uses by itself.
+    /// True if the user specified the program; false if it is the system's default.
     #[serde(default)]
     pub(crate) named: bool,
-    /// The published release that it belongs to, as the user named it.
+    /// The published release that contains the program, as the user specified it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) release: Option<String>,
-    /// Another program that it started, and that served the clients in its place.
+    /// The program that actually served the clients, if this one only launched it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) starts: Option<Started>,
 }
 
-/// What a program under test has started.
+/// A program that was launched by the program under test, such as by a wrapper script.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Started {
     pub(crate) path: PathBuf,
-    /// The script that it interprets.
+    /// The script being run, if the launched program is an interpreter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) script: Option<String>,
     pub(crate) sha256: String,
 }
 
-/// The program whose process listens at a node's port, as the kernel knows it.
+/// The process that listens on a node's port, as reported by the kernel.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Serving {
     pub(crate) path: PathBuf,
     pub(crate) sha256: String,
-    /// Its command line, the program's name first.
+    /// The process's `argv`, including the program name.
     pub(crate) args: Vec<String>,
 }
 
-/// The field with the format of `serving.json`.
+/// Name of the format version field in `serving.json`.
 pub(crate) const SERVING: &str = "squall_serving";
 
 impl Program {
-    /// The program that a user names for this system.
+    /// Identifies the program at `path`, which the user specified for `system`.
     ///
     /// # Errors
-    /// A usage error in one sentence, if it is missing, cannot be started, or belongs to another
+    /// A one-sentence usage error if the program is missing, cannot start, or belongs to another
     /// system.
     pub(crate) fn named(path: &Path, system: &SystemPlan) -> Result<Program> {
         Candidate::at(path)?.for_system(system)
     }
 
-    /// The same program again. A release that the cache has no more is fetched again.
+    /// Identifies this program again, downloading its release if that is no longer cached.
     ///
     /// # Errors
-    /// As [`Program::named`].
+    /// As [`TestedProgram::from_user_path`].
     pub(crate) fn again(&self, system: &SystemPlan) -> Result<Program> {
         let release = self.release.as_ref().filter(|_| !self.path.exists());
         Program::named(release.map_or(&*self.path, Path::new), system)
     }
 
-    /// What the system uses where the user names nothing.
+    /// Identifies the program that `system` runs when the user specifies none.
     ///
     /// # Errors
-    /// If it is missing or cannot be read.
+    /// If the program is missing or unreadable.
     pub(crate) fn usual(system: &SystemPlan) -> Result<Program> {
         let (path, version) = system.settings().usual_program()?;
         let sha256 = match Unpacked::at(&path) {
@@ -107,17 +107,17 @@ impl Program {
         Ok(Program { path, version, sha256, named: false, release: None, starts: None })
     }
 
-    /// The one that a run tested, as its folder says.
+    /// Reads the program that a run tested from its run directory.
     pub(crate) fn in_folder(folder: &RunFolder) -> Option<Program> {
         stored::read(&folder.program(), PROGRAM_FORMAT).ok()?
     }
 
-    /// The one that a history's header names.
+    /// Reads the program recorded in a history's header, if any.
     pub(crate) fn in_header(header: &Header) -> Option<Program> {
         codec::from_value(header.extra.get(PROGRAM)?).ok()
     }
 
-    /// Path, version and the beginning of the hash: enough to tell two builds apart.
+    /// Formats the path, version and a hash prefix, which is enough to tell two builds apart.
     pub(crate) fn describe(&self) -> String {
         let hash = self.sha256.get(..12).unwrap_or(&self.sha256);
         let space = if self.version.is_empty() { "" } else { " " };
@@ -126,16 +126,16 @@ impl Program {
         format!("{}{space}{}, SHA-256 {hash}…{starts}", self.path.display(), self.version)
     }
 
-    /// The same with the program that served the clients, if that is another one.
+    /// Records `listener` as the launched program, unless it is this program itself.
     pub(crate) fn that_starts(self, serving: Serving) -> Program {
         let Serving { path, sha256, args } = serving;
-        // An interpreter names the script that it runs; the first word may be anything. What nobody
-        // named was found by its name.
+        // A script appears among its interpreter's arguments, and `argv[0]` can be anything. A
+        // default program was found by file name, so only file names are compared.
         let is_same = match self.named {
             true => args.iter().skip(1).any(|arg| Path::new(arg) == self.path),
             false => args.iter().any(|arg| Path::new(arg).file_name() == self.path.file_name()),
         };
-        // An image, which is a folder here, holds all that it starts.
+        // An unpacked image is a directory that contains every program it launches.
         if sha256 == self.sha256 || is_same || self.path.is_dir() {
             return self;
         }
@@ -146,7 +146,7 @@ impl Program {
 }
 
 impl Started {
-    /// As [`Program::describe`].
+    /// Formats the path, the script and a hash prefix.
     pub(crate) fn describe(&self) -> String {
         let hash = self.sha256.get(..12).unwrap_or(&self.sha256);
         let script = self.script.iter().map(|script| format!(" {script}")).collect::<String>();
@@ -154,22 +154,22 @@ impl Started {
     }
 }
 
-/// A file that can be started; whose program it is is not known yet.
+/// An executable, image or release that has not yet been matched to a system.
 #[derive(Debug, Clone)]
 pub(crate) struct Candidate {
-    /// The published release in which it is looked for, once the system is known.
+    /// The published release to search for the program once the system is known.
     release: Option<Release>,
     path: PathBuf,
-    /// What it says to `--version`, or why it says nothing.
+    /// The output of `--version`, or the reason why that failed.
     said: Result<String, String>,
     sha256: String,
 }
 
 impl Candidate {
-    /// Starts the program once, to hear its version.
+    /// Opens the release or image that `path` names, or runs the executable to get its version.
     ///
     /// # Errors
-    /// A usage error in one sentence.
+    /// A one-sentence usage error.
     pub(crate) fn at(path: &Path) -> Result<Candidate> {
         if release::looks_like_one(path) {
             let release =
@@ -216,10 +216,10 @@ impl Candidate {
         }
     }
 
-    /// The same as the program of a system.
+    /// Validates the candidate as the program of `system`.
     ///
     /// # Errors
-    /// A usage error, if it belongs to another one or is too old.
+    /// A usage error if it belongs to another system or is too old.
     pub(crate) fn for_system(&self, system: &SystemPlan) -> Result<Program> {
         if let Some(release) = &self.release {
             let program = release.program(&system.settings().program_names())?;
@@ -239,7 +239,7 @@ impl Candidate {
         }
         let version = match said {
             Ok(said) => system.settings().version_in(said),
-            // Not every database knows the flag.
+            // Not every database supports `--version`.
             Err(_) if system.settings().is_described() => Ok(String::new()),
             Err(why) => Err(anyhow!("{why}")),
         };
@@ -258,7 +258,8 @@ impl Candidate {
     }
 }
 
-/// `/v2/store` for `/v1/../v2/store`. The file itself may be a link whose name the program heeds.
+/// Turns `/v1/../v2/store` into `/v2/store`. The file name is not resolved, because it may be a
+/// symlink whose name the program inspects.
 fn without_detours(path: PathBuf) -> PathBuf {
     let has_detour = path.components().any(|part| part == std::path::Component::ParentDir);
     let folder = path.parent().filter(|_| has_detour).and_then(|it| it.canonicalize().ok());
@@ -268,10 +269,10 @@ fn without_detours(path: PathBuf) -> PathBuf {
     }
 }
 
-/// Runs `PROGRAM --version`, for 5 s at most, and gives the beginning of what it says.
+/// Runs `PROGRAM --version` for at most 5 s and returns the start of its output.
 ///
 /// # Errors
-/// One sentence, if it does not start, fails, or does not end.
+/// If the program does not start, fails or times out.
 pub(super) fn ask_version(
     program: &Path,
     environment: &BTreeMap<String, String>,
@@ -291,7 +292,7 @@ fn start(program: &Path, environment: &BTreeMap<String, String>) -> Result<Child
     asked.spawn().map_err(|error| anyhow!("cannot start the program: {}", why_not(program, &error)))
 }
 
-/// Why the kernel refuses to start a file, which says only that something is missing or wrong.
+/// Explains a failed `exec` from the file's first bytes, as `ENOENT` and `ENOEXEC` say little.
 fn why_not(program: &Path, error: &std::io::Error) -> String {
     let begins = File::open(program).map(|file| beginning(Some(file)).unwrap_or_default());
     let begins = begins.unwrap_or_default();
@@ -325,7 +326,7 @@ fn version_of(mut child: Child) -> Result<String> {
         }
         std::thread::sleep(pause);
     }
-    // It may have ended this moment.
+    // `kill` may fail if the process has just exited.
     let _ = child.kill();
     child.wait().context("cannot wait for `--version` to finish")?;
     bail!("`--version` did not finish within {} s", VERSION_BOUND.as_secs())
@@ -350,7 +351,7 @@ fn beginning(pipe: Option<impl Read>) -> Result<String> {
     Ok(String::from_utf8_lossy(&said).into_owned())
 }
 
-/// `0.1.0` from `squall 0.1.0`, as Squall's own stores say it.
+/// Extracts `0.1.0` from `squall 0.1.0`, the `--version` output of Squall's built-in stores.
 pub(super) fn squall_version_in(said: &str) -> Result<String> {
     let first = said.lines().next().unwrap_or_default();
     let version = first.strip_prefix("squall ").map(str::trim).filter(|it| !it.is_empty());
@@ -361,13 +362,13 @@ pub(super) fn squall_version_in(said: &str) -> Result<String> {
     Ok(version.chars().filter(|c| c.is_ascii_graphic()).take(40).collect())
 }
 
-/// The running program, which holds Squall's own stores.
+/// Returns the path and build ID of the running executable, which contains the built-in stores.
 pub(super) fn this_program() -> Result<(PathBuf, String)> {
     let path = std::env::current_exe().context("cannot locate the running executable")?;
     Ok((path, crate::build::ID.to_owned()))
 }
 
-/// The SHA-256 of a text, in hexadecimal digits.
+/// Returns the SHA-256 of `text` in hexadecimal.
 pub(crate) fn sha256_of(text: &str) -> String {
     digits(&Sha256::digest(text))
 }
@@ -376,13 +377,13 @@ fn digits(hash: &[u8]) -> String {
     hash.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The SHA-256 of a file, in hexadecimal digits.
+/// Returns the SHA-256 of a file in hexadecimal.
 ///
 /// # Errors
-/// If it cannot be read.
+/// If the file cannot be read.
 pub(crate) fn sha256(path: &Path) -> Result<String> {
     let cannot_read = || format!("cannot read {}", path.display());
-    // The file of the running program may have been replaced since it was started.
+    // The running executable may have been replaced on disk since it started.
     let is_this = std::env::current_exe().is_ok_and(|this| this == path);
     let opened = if is_this { File::open("/proc/self/exe") } else { File::open(path) };
     let mut file = opened.with_context(cannot_read)?;
@@ -408,7 +409,7 @@ mod tests {
         SystemPlan::Raft(super::super::raft::Settings::default())
     }
 
-    /// What is said of a file with this text and this mode.
+    /// Returns the error message for a program file with this content and mode.
     fn refusal(text: &str, mode: u32) -> String {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("store");
@@ -458,7 +459,7 @@ mod tests {
         assert!(served(true, "/old/store", &["/new/store"]).is_some(), "it takes its name");
         let script = served(true, "/bin/python3", &["python3", "/old/store.py"]);
         assert_eq!(script.as_deref(), Some("/bin/python3 /old/store.py, SHA-256 bb…"));
-        // It is itself a script, or was found by its name.
+        // The program is itself the script, or was found by file name.
         assert_eq!(served(true, "/bin/python3", &["python3", "/new/store"]), None);
         assert_eq!(served(false, "/lib/store-3/store", &["store"]), None);
         let same = Serving { path: "/link".into(), sha256: "aa".into(), args: Vec::new() };

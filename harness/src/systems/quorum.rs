@@ -1,5 +1,5 @@
-//! Squall's own quorum store as a system under test: `squall node quorum`, five members, each key
-//! on N of them.
+//! Squall's built-in quorum store (`squall node quorum`) as a system under test. It has five nodes
+//! by default, and each key is replicated on N of them.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -26,13 +26,13 @@ use super::{
 };
 use crate::sandbox::place::NodeCommand;
 
-/// The port every node listens on; each has an address of its own.
+/// The port that every node listens on, each at its own address.
 pub const PORT: u16 = 7000;
 
-/// The field of a status that holds the node's wall clock.
+/// The status field that holds the node's wall-clock time.
 const WALL_NS: &str = "wall_ns";
 
-/// What `squall list systems` says.
+/// The entry for this store in `squall list systems`.
 pub(super) const INFO: SystemInfo = SystemInfo {
     name: "quorum",
     about: "Squall's built-in leaderless store: each key has N replicas on a consistent hash ring, \
@@ -155,19 +155,17 @@ pub struct Settings {
     pub bug: Option<Bug>,
 }
 
-/// Members of a cluster where nothing else is said: more than replicas of a key, so that not every
-/// node has every key.
+/// Returns the default cluster size. It exceeds the default N, so not every node has every key.
 pub fn usual_nodes() -> u32 {
     5
 }
 
-/// Replicas of each key where nothing else is said.
+/// Returns the default replication factor N for a cluster of this size.
 pub fn usual_n(nodes: u32) -> u32 {
     nodes.min(3)
 }
 
-/// Replies and acknowledgements that are waited for where nothing else is said: a majority of the
-/// replicas.
+/// Returns the default read and write quorum: a majority of `n` replicas.
 pub fn usual_quorum(n: u32) -> u32 {
     n / 2 + 1
 }
@@ -206,7 +204,7 @@ impl SystemSettings for Settings {
         Ok(Box::new(Quorum { program, ..Quorum::new(self.clone()) }))
     }
 
-    /// A write first asks a majority for their vectors.
+    /// A write first reads the version vectors of a majority, which must overlap the write quorum.
     fn writes_replace(&self) -> bool {
         self.reads_are_sets() && self.w + self.n / 2 + 1 > self.n
     }
@@ -282,10 +280,10 @@ impl SystemSettings for Settings {
     }
 }
 
-/// A quorum cluster.
+/// A cluster of Squall's built-in quorum store, as a system under test.
 pub struct Quorum {
     settings: Settings,
-    /// Another program than the running one.
+    /// The `squall` binary that the nodes run; `None` for the running executable.
     program: Option<PathBuf>,
 }
 
@@ -417,7 +415,7 @@ impl System for Quorum {
     }
 }
 
-/// What our nodes say of their wall clocks.
+/// Extracts the wall-clock time from a built-in store's status reply.
 pub(super) fn wall_clock_in(
     fields: &serde_json::Map<String, serde_json::Value>,
 ) -> Option<WallClock> {
@@ -425,9 +423,9 @@ pub(super) fn wall_clock_in(
     Some(WallClock { shown_ns, grain_ns: 0 })
 }
 
-/// What our nodes say of themselves.
+/// Converts a built-in store's status reply into a `NodeStatus`.
 pub(super) fn node_status(fields: &serde_json::Map<String, serde_json::Value>) -> NodeStatus {
-    // A clock is no figure: nobody wants the largest.
+    // Leave out the wall clock: it is not a metric whose maximum is of interest.
     let figures: BTreeMap<String, u64> = sorting::map(
         fields
             .iter()
@@ -442,8 +440,8 @@ pub(super) fn node_status(fields: &serde_json::Map<String, serde_json::Value>) -
     }
 }
 
-/// All values that a read gave, as a list of numbers. Where the key was deleted beside a value that
-/// was written meanwhile, the value alone counts: an absence replaces nothing that is still there.
+/// Converts the sibling values of a read into a list of numbers. Tombstones are skipped, because a
+/// delete does not supersede a concurrent write.
 pub(crate) fn siblings<'a>(values: impl Iterator<Item = Option<&'a str>>) -> Seen {
     let mut numbers = Vec::new();
     for text in values.flatten() {
@@ -455,7 +453,7 @@ pub(crate) fn siblings<'a>(values: impl Iterator<Item = Option<&'a str>>) -> See
     Seen::List(numbers)
 }
 
-/// One client of one node. It never retries: a put sent again would write its value twice.
+/// A client bound to one node. It never retries, as a repeated put would write its value twice.
 struct QuorumClient {
     node: String,
     address: SocketAddr,
@@ -482,8 +480,8 @@ impl StoreClient for QuorumClient {
                 }
             };
             let key = &*operation.key;
-            // The node is told to give up a tenth earlier than we do: a definite failure that
-            // arrives in time is worth more to the judge than an outcome that nobody knows.
+            // Give the node 90 % of the deadline: a definite failure that arrives in time helps the
+            // checker more than an indeterminate outcome.
             let node_deadline = deadline * 9 / 10;
             match (operation.f, operation.argument) {
                 (Function::Read, _) => {
@@ -495,7 +493,7 @@ impl StoreClient for QuorumClient {
                     None,
                     node_deadline,
                 ),
-                // A write of nothing takes the value away.
+                // A write without a value is a delete.
                 (Function::Write, Argument::None) => {
                     connection.encode(&Request::Delete { key }, stamp, None, node_deadline)
                 }

@@ -1,5 +1,5 @@
-//! What a quorum store does beside its quorums: one set of options for the command line, the plan
-//! and the nodes.
+//! Additional options of the quorum store, such as anti-entropy and hinted handoff. The command
+//! line, the plan and the nodes' arguments all use this one definition.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -60,7 +60,7 @@ pub struct Extras {
 }
 
 impl Extras {
-    /// Every option left to the node.
+    /// No option set, so the nodes use their own defaults.
     pub const DEFAULT: Extras = Extras {
         version_read: false,
         digest_reads: false,
@@ -70,12 +70,12 @@ impl Extras {
         reap_after_ms: None,
     };
 
-    /// Whether every option has its default.
+    /// Returns whether no option is set.
     pub fn is_default(&self) -> bool {
         *self == Extras::default()
     }
 
-    /// The options that were given, with what they were given, as a node takes them.
+    /// Returns the options that are set, as flags and values for a node's command line.
     pub(super) fn given(&self) -> Vec<(&'static str, Option<String>)> {
         let reaping = self.reaping.map(|rule| match rule {
             Reaping::Safe => "safe",
@@ -97,7 +97,7 @@ impl Extras {
         flags.chain(values).collect()
     }
 
-    /// What a node does with these options, for a simulated one.
+    /// Converts the options into the background maintenance settings of a simulated node.
     pub(crate) fn upkeep(&self) -> Upkeep {
         let default = Upkeep::default();
         let reaping = self.reaping.map(|rule| match rule {
@@ -113,7 +113,7 @@ impl Extras {
         }
     }
 
-    /// The names of the options that were given.
+    /// Returns the command-line flags of the options that are set.
     pub fn names(&self) -> impl Iterator<Item = &'static str> {
         self.given().into_iter().map(|(flag, _)| flag)
     }

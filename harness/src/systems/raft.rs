@@ -1,5 +1,5 @@
-//! Squall's own Raft store as a system under test: `squall node raft`, three members, every command
-//! through the log.
+//! Squall's built-in Raft store (`squall node raft`) as a system under test. It has three nodes by
+//! default, and every command goes through the log.
 
 mod client;
 mod exchange;
@@ -30,10 +30,10 @@ use crate::client::Session;
 use crate::codec;
 use crate::sandbox::place::NodeCommand;
 
-/// The port every node listens on; each has an address of its own.
+/// The port that every node listens on, each at its own address.
 pub const PORT: u16 = 7000;
 
-/// What `squall list systems` says.
+/// The entry for this store in `squall list systems`.
 pub(super) const INFO: SystemInfo = SystemInfo {
     name: "raft",
     about: "Squall's built-in Raft store, with pre-vote, check-quorum, read-index reads, \
@@ -102,7 +102,7 @@ pub struct Settings {
 }
 
 impl Default for Settings {
-    /// Three nodes, which is the smallest cluster that survives anything.
+    /// Uses three nodes, the smallest cluster that tolerates a failure.
     fn default() -> Settings {
         Settings { nodes: 3, reads: Reads::default(), snapshot_every: 1_000, bug: None }
     }
@@ -129,7 +129,7 @@ impl SystemSettings for Settings {
         Ok(())
     }
 
-    /// Each transaction is one entry of the log.
+    /// Transactions are strictly serializable, because each is a single log entry.
     fn promises(&self) -> Option<String> {
         Some("strong-ser".into())
     }
@@ -190,24 +190,24 @@ impl SystemSettings for Settings {
     }
 }
 
-/// Shortest election timeout of nodes that are near each other, in ms: the nodes' own default.
+/// The nodes' default minimum election timeout, which suits a low-latency network.
 const ELECTION_MS: u64 = 300;
 
-/// A Raft cluster.
+/// A cluster of Squall's built-in Raft store, as a system under test.
 pub struct Raft {
     settings: Settings,
-    /// Another program than the running one.
+    /// The `squall` binary that the nodes run; `None` for the running executable.
     program: Option<PathBuf>,
-    /// The nodes' shortest election timeout, where it is not their default.
+    /// The nodes' minimum election timeout; `None` for their default.
     election_ms: Option<u64>,
-    /// Each client's session, whichever member it talks to. A client is driven by one task at a
-    /// time.
+    /// Sessions by client name, kept when a client moves to another node. Only one task drives a
+    /// client at a time.
     sessions: Mutex<BTreeMap<String, Arc<Mutex<Session>>>>,
 }
 
 impl Raft {
-    /// A cluster in which a packet takes up to `latency_ms`. An election timeout has room for two
-    /// round trips: a heartbeat with its reply, and the next one if the first was lost.
+    /// Creates a cluster with a one-way latency of up to `latency_ms`. The election timeout allows
+    /// for two round trips, so that one lost heartbeat does not trigger an election.
     pub(super) fn new(settings: Settings, latency_ms: u64) -> Raft {
         let election_ms = (latency_ms > 0).then_some(ELECTION_MS + 4 * latency_ms);
         Raft { settings, program: None, election_ms, sessions: Mutex::default() }
@@ -334,7 +334,7 @@ impl System for Raft {
     }
 }
 
-/// A candidate of the election before the election is one, too.
+/// Extracts candidacy and the last log position from a status. Pre-candidates count as candidates.
 fn position_in(fields: &serde_json::Map<String, serde_json::Value>) -> Position {
     let number = |name| fields.get(name).and_then(serde_json::Value::as_u64);
     let role = fields.get("role").and_then(serde_json::Value::as_str);
@@ -344,7 +344,7 @@ fn position_in(fields: &serde_json::Map<String, serde_json::Value>) -> Position 
     }
 }
 
-/// What of a node's status says where it stands.
+/// The fields of a node's status that describe its role and its view of the membership.
 #[derive(Deserialize)]
 struct StandingFields {
     role: String,
@@ -365,8 +365,8 @@ async fn request_of_nemesis(leader: &Member, request: Request<'_>) -> Asked {
     }
 }
 
-/// Whether a node that answers also serves: it knows a leader, and votes. One that was taken out of
-/// the members and not taken in again must not pass for recovered.
+/// Returns whether the node knows a leader and is a voter. A node that was removed and never added
+/// back must not count as recovered.
 fn serves(fields: &serde_json::Map<String, serde_json::Value>) -> bool {
     let knows_a_leader = fields.get("leader").is_some_and(serde_json::Value::is_string);
     let voters = fields.get("voters").and_then(serde_json::Value::as_array);

@@ -1,62 +1,61 @@
-//! How long a store needs until it is itself again: faults that are shorter than a takeover hit a
-//! cluster in which nothing has happened yet, and faults that follow each other faster than nodes come
-//! back hit dead ones.
+//! Derives fault durations and spacing from a store's recovery times. A fault shorter than a
+//! failover ends before the cluster reacts, and faults that come faster than nodes restart only
+//! reach nodes that are already down.
 
 use std::ops::RangeInclusive;
 
-/// How long another leader serves before the old one comes back, at the least.
+/// Minimum time for a new leader to serve before the old one returns.
 const SERVES_MS: u64 = 1_000;
 
-/// The shortest fault: what is usual where nothing is known of a store.
+/// Minimum fault duration, which is the default for stores with unknown recovery times.
 const LASTS_MS_MIN: u64 = 1_400;
 
-/// Between a node's return and the next fault.
+/// Delay between a node's recovery and the next fault.
 const PAUSE_MS: u64 = 500;
 
-/// Full cycles of fault and takeover in a usual run, at the least.
+/// Minimum number of complete fault and recovery cycles in a run of default length.
 const CYCLES: u64 = 3;
 
-/// How many times its usual time a node may need to return before that is a violation. MongoDB needs 4 s
-/// after a kill, and a minute while other programs keep the disk busy.
+/// Factor by which a restart may exceed its normal time before that is a violation. MongoDB needs 4
+/// s after a kill, but a minute while other programs keep the disk busy.
 const RETURNS_SLOWER: u64 = 15;
 
-/// Shortest default run.
+/// Minimum default duration of a run.
 const TOTAL_MS_MIN: u64 = 15_000;
 
-/// What is known of a store's own times, in milliseconds.
+/// A store's typical restart and failover times.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Rhythm {
-    /// From the start of a node that was killed until it serves.
+    /// Time from restarting a killed node until it serves requests.
     pub(crate) returns_ms: u64,
-    /// From the loss of a leader until another one serves.
+    /// Time from the loss of a leader until a new one serves requests.
     pub(crate) takes_over_ms: u64,
 }
 
 impl Rhythm {
-    /// How long faults last: another node leads and serves before they end.
+    /// Returns the range of fault durations: long enough for a new leader to take over and serve.
     pub(crate) fn lasts_ms(self) -> RangeInclusive<u64> {
         let least = (self.takes_over_ms + SERVES_MS).max(LASTS_MS_MIN);
         least..=least + least / 4
     }
 
-    /// From the beginning of a fault to that of the next.
+    /// Returns the time from the start of one fault to the start of the next.
     pub(crate) fn cycle_ms(self) -> u64 {
         self.lasts_ms().end() + self.returns_ms + PAUSE_MS
     }
 
-    /// How much longer than others the store may take to serve again after the last heal.
+    /// Returns the extra time that this store gets to recover after the last fault is healed.
     pub(crate) fn patience_ms(self) -> u64 {
         self.returns_ms * RETURNS_SLOWER + 2 * self.takes_over_ms
     }
 
-    /// How much longer than others the store may take for any other step, such as its start or its
-    /// `setup`.
+    /// Returns the extra time that this store gets for any other step, such as startup or `setup`.
     pub(crate) fn allowance_ms(self) -> u64 {
         3 * self.returns_ms + 2 * self.takes_over_ms
     }
 
-    /// How long a run is in which so many kinds of faults appear, and three at the least. `storm_ms` is
-    /// the length of the storm in a run of some length.
+    /// Returns a run duration with room for `n_kinds` fault cycles, and at least three.
+    /// `fault_phase_ms` maps a run's duration to that of its fault phase.
     pub(crate) fn total_ms(self, n_kinds: usize, storm_ms: impl Fn(u64) -> u64) -> u64 {
         let needed_ms = self.cycle_ms().saturating_mul(CYCLES.max(n_kinds as u64));
         let mut total_ms = TOTAL_MS_MIN;

@@ -1,4 +1,5 @@
-//! The settings of a system, as they stand in a plan, and all that a plan must know of them.
+//! The settings of a system under test as stored in a plan, and the properties that planning
+//! derives from them.
 
 use std::path::PathBuf;
 
@@ -17,42 +18,42 @@ use super::rhythm::Rhythm;
 use super::{System, cluster_file, etcd, quorum, raft};
 use crate::client::Bind;
 
-/// What each system says of its settings. A new system implements this, and has one line in
-/// [`SystemPlan`].
+/// The properties of a system under test that follow from its settings. A new system implements
+/// this trait and adds a variant to [`SystemPlan`].
 pub(crate) trait SystemSettings {
-    /// The name under which the system is run.
+    /// Returns the system's name, as given to `squall run`.
     fn name(&self) -> &'static str;
 
-    /// Number of members.
+    /// Returns the number of nodes.
     fn nodes(&self) -> u32;
 
-    /// The port on which every node serves clients.
+    /// Returns the port on which every node serves clients.
     fn port(&self) -> u16;
 
-    /// Checks what the types cannot: quorums that fit, names that exist.
+    /// Checks the settings, for example that quorums fit and node names exist.
     ///
     /// # Errors
-    /// One sentence with the values at fault.
+    /// One sentence that names the invalid values.
     fn validate(&self) -> Result<(), String>;
 
-    /// What faults may rely on; a property of the system, not of this machine.
+    /// Returns the capabilities that faults can use. They do not depend on the host machine.
     fn capabilities(&self) -> Vec<Capability>;
 
-    /// What its clients can ask.
+    /// Returns the single-object operations that the system's clients support.
     fn functions(&self) -> &'static [Function];
 
-    /// Whether its clients can do transactions.
+    /// Checks that the system's clients support transactions.
     ///
     /// # Errors
-    /// One sentence that says why they cannot.
+    /// One sentence that says why they do not.
     fn transactions(&self) -> Result<(), String> {
         Err(format!("`{}` does not support transactions", self.name()))
     }
 
-    /// Whether its clients can use queues and locks.
+    /// Checks that the system's clients support queues and locks.
     ///
     /// # Errors
-    /// One sentence that says why they cannot.
+    /// One sentence that says why they do not.
     fn queues_and_locks(&self) -> Result<(), String> {
         Err(format!(
             "the built-in client for `{}` does not support this workload; use a cluster file with \
@@ -61,141 +62,143 @@ pub(crate) trait SystemSettings {
         ))
     }
 
-    /// The isolation level that it promises for transactions, where that is known.
+    /// Returns the isolation level that the system claims for transactions, if known.
     fn promises(&self) -> Option<String> {
         None
     }
 
-    /// The same for one workload.
+    /// Returns the isolation level that the system claims for one workload, if known.
     fn promises_of(&self, _workload: &str) -> Option<String> {
         self.promises()
     }
 
-    /// Whether it promises anything of what clients do there. If not, nothing that they see breaks a
-    /// promise.
+    /// Returns whether the system claims any guarantee for the workload. If not, no anomaly in it
+    /// is a violation.
     fn promises_anything_of(&self, _workload: &str) -> bool {
         true
     }
 
-    /// The workloads that somebody has declared; `None` where its functions say what it can do.
+    /// Returns the workloads declared for the system; `None` if they follow from `functions`.
     fn declared_workloads(&self) -> Option<Vec<&str>> {
         None
     }
 
-    /// Whether keys can be deleted.
+    /// Returns whether the system can delete keys.
     fn has_deletes(&self) -> bool {
         false
     }
 
-    /// What the history's header says of the objects of a workload, beside its name.
+    /// Returns extra history header fields for the workload, such as its model or lock lease.
     fn says_of_objects(&self, _workload: &str) -> Map<String, Value> {
         Map::new()
     }
 
-    /// How far apart the faults of a storm are at the least, where a packet takes up to `latency_ms`
-    /// from node to node. Two elections fit into it, or two attempts at an operation without them:
-    /// faults that follow each other just as a cluster settles find more than the same faults apart.
+    /// Returns the minimum time between faults, for a one-way latency of up to `latency_ms`.
+    ///
+    /// It allows for two elections, or two attempts at an operation in a leaderless store. Faults
+    /// that arrive just as a cluster settles find more bugs than the same faults further apart.
     fn settles_in_ms(&self, latency_ms: u64) -> u64;
 
-    /// How long it needs to be itself again after a fault, if somebody has measured that.
+    /// Returns the system's restart and failover times, if they have been measured.
     fn rhythm(&self) -> Option<Rhythm> {
         None
     }
 
-    /// The system, ready to be started where a packet takes up to `latency_ms` from node to node,
-    /// from this program or its usual one.
+    /// Builds the system for a one-way latency of up to `latency_ms`, using `program` or the
+    /// default.
     ///
     /// # Errors
-    /// When its binary is not on this machine; says how to get it.
+    /// If the binary is not installed. The message says how to get it.
     fn open(&self, latency_ms: u64, program: Option<&Program>) -> Result<Box<dyn System>>;
 
-    /// Names by which its program may be known in a published release, the likeliest first.
+    /// Returns file names that the program may have in a published release, most likely first.
     fn program_names(&self) -> Vec<String> {
         vec![self.name().to_owned()]
     }
 
-    /// The program that its nodes run where the user names none, and its version.
+    /// Returns the path and version of the program that nodes run if the user specifies none.
     ///
     /// # Errors
-    /// When it is not on this machine; says how to get it.
+    /// If the program is not installed. The message says how to get it.
     fn usual_program(&self) -> Result<(PathBuf, String)> {
         program::this_program()
     }
 
-    /// The version in what a program says to `--version`.
+    /// Extracts the version from a program's `--version` output.
     ///
     /// # Errors
-    /// If it is a program of another system, or too old.
+    /// If the program belongs to another system or is too old.
     fn version_in(&self, said: &str) -> Result<String> {
         program::squall_version_in(said)
     }
 
-    /// Whether nodes that were upgraded one by one from a version to another may go back, as the
-    /// store's own documents say.
+    /// Checks a rolling upgrade between two versions, and returns whether the store's documentation
+    /// allows rolling it back.
     ///
     /// # Errors
-    /// If the two versions do not run together.
+    /// If the two versions cannot run in one cluster.
     fn upgrades(&self, _from: &str, _to: &str) -> Result<bool, String> {
         Ok(true)
     }
 
-    /// What it relies on where something is to become durable.
+    /// Returns the file system durability rules that the system relies on.
     fn disk_rules(&self) -> Rules {
         Rules::PosixStrict
     }
 
-    /// Why a fault is outside of what the system, with these settings, claims to survive.
+    /// Returns why the system, with these settings, does not claim to tolerate a fault mechanism.
     fn disclaims(&self, _fault: Mechanism) -> Option<&'static str> {
         None
     }
 
-    /// The same for one kind of fault; a system may disclaim some of a mechanism's.
+    /// Returns why the system does not claim to tolerate this particular kind of fault.
     fn disclaims_kind(&self, fault: &FaultInfo) -> Option<String> {
         self.disclaims(fault.mechanism).map(str::to_owned)
     }
 
-    /// Whether a cluster file describes it.
+    /// Returns whether the system is defined by a cluster file.
     fn is_described(&self) -> bool {
         false
     }
 
-    /// Whether it runs already, so that Squall starts nothing.
+    /// Returns whether the cluster is already running, so that Squall starts no nodes.
     fn is_elsewhere(&self) -> bool {
         false
     }
 
-    /// Most operations per second that it may be asked, where it belongs to somebody.
+    /// Returns the limit in operations per second for a cluster that Squall does not own.
     fn rate_max(&self) -> Option<u32> {
         None
     }
 
-    /// Kinds of faults that it brings along.
+    /// Returns the kinds of fault that the system defines itself.
     fn own_kinds(&self) -> Vec<&'static FaultInfo> {
         Vec::new()
     }
 
-    /// Whom its clients talk to. In a store with a leader one that stayed with its node would mostly
-    /// be refused.
+    /// Returns how clients choose a node by default. In a leader-based store, a client pinned to
+    /// one node would mostly be refused.
     fn usual_bind(&self) -> Bind {
         Bind::Node
     }
 
-    /// Where reads are sets: whether a write replaces all that was acknowledged before it began.
+    /// For multi-value reads: returns whether a write supersedes all writes acknowledged before it
+    /// began.
     fn writes_replace(&self) -> bool {
         false
     }
 
-    /// Whether nodes that do not lead may refuse all that clients ask.
+    /// Returns whether non-leader nodes may refuse all client requests.
     fn replicas_may_refuse(&self) -> bool {
         false
     }
 
-    /// Whether it knows an operation again that is sent twice, and does it once.
+    /// Returns whether the system deduplicates retried operations.
     fn has_idempotency_keys(&self) -> bool {
         false
     }
 
-    /// Whether a read gives all values that were written concurrently, rather than one.
+    /// Returns whether a read yields all concurrently written values (siblings) rather than one.
     fn reads_are_sets(&self) -> bool {
         false
     }
@@ -217,7 +220,7 @@ pub enum SystemPlan {
 }
 
 impl SystemPlan {
-    /// The settings, whichever system they are of.
+    /// Returns the settings of whichever system this is.
     pub(crate) fn settings(&self) -> &dyn SystemSettings {
         match self {
             SystemPlan::Quorum(settings) => settings,
@@ -227,73 +230,74 @@ impl SystemPlan {
         }
     }
 
-    /// The name under which the system is run.
+    /// Returns the system's name, as given to `squall run`.
     pub fn name(&self) -> &'static str {
         self.settings().name()
     }
 
-    /// Number of members.
+    /// Returns the number of nodes.
     pub fn nodes(&self) -> u32 {
         self.settings().nodes()
     }
 
-    /// The port on which every node serves clients.
+    /// Returns the port on which every node serves clients.
     pub fn port(&self) -> u16 {
         self.settings().port()
     }
 
-    /// Whether its nodes run from a container image.
+    /// Returns whether the nodes run from a container image.
     pub(crate) fn has_image(&self) -> bool {
         matches!(self, SystemPlan::ClusterFile(settings) if settings.cluster.image.is_some())
     }
 
-    /// Checks what the types cannot: quorums that fit, names that exist.
+    /// Checks the settings, for example that quorums fit and node names exist.
     ///
     /// # Errors
-    /// One sentence with the values at fault.
+    /// One sentence that names the invalid values.
     pub fn validate(&self) -> Result<(), String> {
         self.settings().validate()
     }
 
-    /// What faults may rely on; a property of the system, not of this machine.
+    /// Returns the capabilities that faults can use. They do not depend on the host machine.
     pub fn capabilities(&self) -> Vec<Capability> {
         self.settings().capabilities()
     }
 
-    /// What it relies on where something is to become durable.
+    /// Returns the file system durability rules that the system relies on.
     pub fn disk_rules(&self) -> Rules {
         self.settings().disk_rules()
     }
 
-    /// Why a fault is outside of what the system, with these settings, claims to survive; `None` if
-    /// it is not. Such a fault is injected only by name.
+    /// Returns why the system, with these settings, does not claim to tolerate `fault`; `None` if
+    /// it does. Such a fault is injected only when requested by name.
     pub fn disclaims(&self, fault: Mechanism) -> Option<&'static str> {
         self.settings().disclaims(fault)
     }
 
-    /// What its clients can ask.
+    /// Returns the single-object operations that the system's clients support.
     pub fn functions(&self) -> &'static [Function] {
         self.settings().functions()
     }
 
-    /// The isolation level that it promises for transactions, where that is known.
+    /// Returns the isolation level that the system claims for transactions, if known.
     pub fn promises(&self) -> Option<String> {
         self.settings().promises()
     }
 
-    /// Whether a read gives all values that were written concurrently, rather than one.
+    /// Returns whether a read yields all concurrently written values (siblings) rather than one.
     pub fn reads_are_sets(&self) -> bool {
         self.settings().reads_are_sets()
     }
 
-    /// What a history's header says beside its fields: how many seats there are, and whether
-    /// clients ask again.
+    /// Builds the extra fields of a history's header: the number of clients, whether they retry,
+    /// and the system's read and write semantics.
     pub(crate) fn header_extra(
         &self,
         seats: u32,
         retries: bool,
     ) -> serde_json::Map<String, serde_json::Value> {
-        // The stride of process numbers: by it a reader tells which processes are the same client.
+        // `seats` is the stride of process numbers, which shows which processes are the same
+        // client.
         let mut extra = serde_json::Map::from_iter([
             ("seats".into(), seats.into()),
             ("retries".into(), retries.into()),
@@ -310,17 +314,17 @@ impl SystemPlan {
         extra
     }
 
-    /// The system, ready to be started with all nodes near each other.
+    /// Builds the system for a network without added latency.
     ///
     /// # Errors
-    /// When its binary is not on this machine; says how to get it.
+    /// If the binary is not installed. The message says how to get it.
     pub fn open(&self) -> Result<Box<dyn System>> {
         self.open_across(0)
     }
 
-    /// The system, ready to be started where a packet takes up to `latency_ms` from node to node.
-    /// Heartbeats and elections wait accordingly: a cluster whose leader is missed before its
-    /// heartbeat can arrive elects for ever.
+    /// Builds the system for a one-way latency of up to `latency_ms` between nodes. Heartbeat and
+    /// election timeouts scale with it; otherwise followers would time out before a heartbeat
+    /// arrives and hold elections for ever.
     ///
     /// # Errors
     /// As [`SystemPlan::open`].
@@ -328,7 +332,7 @@ impl SystemPlan {
         self.settings().open(latency_ms, None)
     }
 
-    /// The same, with the program that the user named.
+    /// Builds the system for the given latency, with the program that the user specified.
     ///
     /// # Errors
     /// As [`SystemPlan::open`].

@@ -1,16 +1,17 @@
-//! Transactions over stores that hold texts: a number stands there in digits, a list as `17,3,`.
+//! Transactions on stores whose values are strings. A number is stored in decimal, and a list as
+//! `17,3,`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use squall_workloads::{Micro, Seen, Transaction};
 
-/// An element as it stands in the text of its list.
+/// Encodes a list element, including its terminating comma.
 pub(super) fn element(value: i64) -> String {
     format!("{value},")
 }
 
-/// The elements that a text lists.
+/// Parses a stored list such as `17,3,`. Malformed text is kept as an unexpected value.
 pub(super) fn elements(text: &str) -> Seen {
     let element = |item: &str| match Seen::from_text(Some(item)) {
         Seen::Number(number) => Some(number),
@@ -18,13 +19,13 @@ pub(super) fn elements(text: &str) -> Seen {
     };
     let items: Option<Vec<i64>> = text.split_terminator(',').map(element).collect();
     match items {
-        // Without a comma at its end the last element was cut.
+        // Without a trailing comma, the last element was truncated.
         Some(items) if text.is_empty() || text.ends_with(',') => Seen::List(items),
         _ => Seen::foreign(text),
     }
 }
 
-/// What a micro-operation sees where its key holds this text.
+/// Returns the value that a micro-operation reads if its key holds `text`.
 pub(super) fn seen(micro: &Micro, text: Option<&str>) -> Seen {
     match micro {
         Micro::Read { .. } => Seen::from_text(text),
@@ -33,16 +34,17 @@ pub(super) fn seen(micro: &Micro, text: Option<&str>) -> Seen {
     }
 }
 
-/// What a transaction does to the texts that its keys hold.
+/// The reads and writes that result from evaluating a transaction on the client.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Played {
-    /// What each micro-operation saw.
+    /// The value that each micro-operation read.
     pub(super) seen: Vec<Seen>,
-    /// The texts that change.
+    /// The new value of each key that the transaction writes.
     pub(super) written: BTreeMap<Arc<str>, String>,
 }
 
-/// Plays a transaction by itself, for a store that only compares and writes. `None`: it is refused.
+/// Evaluates a transaction on the client, for a store that can only compare and write. Returns
+/// `None` if a balance would become negative, overflows or is not a number.
 pub(super) fn play(
     transaction: &Transaction,
     held: impl Fn(&str) -> Option<String>,

@@ -1,8 +1,8 @@
-//! Reader and writer of our stores' client protocol (node/PROTOCOL.md), written against the
-//! document and not against `squall-node`.
+//! A client for the wire protocol of Squall's built-in stores, written from node/PROTOCOL.md and
+//! independently of `squall-node`.
 //!
-//! A codec shared with the node could not find its own bugs; the golden frames in
-//! `node/tests/golden` hold the two together.
+//! Sharing the node's codec would hide bugs in that codec. The golden frames in `node/tests/golden`
+//! keep the two implementations compatible.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,187 +13,144 @@ use squall_workloads::Stamp;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Longest frame either side accepts, in bytes.
+/// Maximum frame size that either side accepts.
 const FRAME_BYTES_MAX: usize = 1 << 20;
 
-/// What a client can ask.
+/// The body of a client request to a built-in store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Request<'a> {
-    /// The value of a key.
-    Get {
-        /// The key.
-        key: &'a str,
-    },
-    /// Stores a value.
-    Put {
-        /// The key.
-        key: &'a str,
-        /// The value.
-        value: &'a str,
-    },
-    /// Takes the value of a key away.
-    Delete {
-        /// The key.
-        key: &'a str,
-    },
+    /// Reads the value of a key.
+    Get { key: &'a str },
+    /// Stores a value under a key.
+    Put { key: &'a str, value: &'a str },
+    /// Deletes a key.
+    Delete { key: &'a str },
     /// Stores a value if the key holds an expected one.
     Cas {
-        /// The key.
         key: &'a str,
-        /// What it must hold; `None`: it must not exist.
+        /// The value that the key must hold; `None` if the key must not exist.
         expect: Option<&'a str>,
-        /// The value.
         value: &'a str,
     },
-    /// Adds text to the end of a value.
-    Append {
-        /// The key.
-        key: &'a str,
-        /// The text.
-        value: &'a str,
-    },
-    /// Reads and writes several keys at once, or none.
+    /// Appends text to a key's value.
+    Append { key: &'a str, value: &'a str },
+    /// Reads and writes several keys atomically.
     Transaction {
-        /// What is done, in this order.
+        /// The micro-operations, in execution order.
         parts: &'a [Part<'a>],
     },
-    /// Opens a session.
+    /// Opens a client session, which deduplicates retried commands.
     Session {},
-    /// Changes who votes.
+    /// Changes the set of voters.
     Change {
-        /// Members that shall vote.
+        /// Nodes to add as voters.
         add: &'a [String],
-        /// Members that shall leave.
+        /// Nodes to remove from the cluster.
         remove: &'a [String],
     },
-    /// Hands the leadership over.
-    Transfer {
-        /// To this member.
-        to: &'a str,
-    },
-    /// How the node is.
+    /// Transfers leadership to another node.
+    Transfer { to: &'a str },
+    /// Queries the node's status.
     Status {},
-    /// Which nodes hold a key.
-    Replicas {
-        /// The key.
-        key: &'a str,
-    },
+    /// Queries which nodes replicate a key.
+    Replicas { key: &'a str },
 }
 
-/// One part of a transaction.
+/// One micro-operation of a transaction request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Part<'a> {
-    /// Reads a key.
-    Get {
-        /// The key.
-        key: &'a str,
-    },
-    /// Stores a value.
-    Put {
-        /// The key.
-        key: &'a str,
-        /// The value.
-        value: String,
-    },
-    /// Adds text to the end of a value.
-    Append {
-        /// The key.
-        key: &'a str,
-        /// The text.
-        value: String,
-    },
-    /// Adds to a number.
+    /// Reads the value of a key.
+    Get { key: &'a str },
+    /// Stores a value under a key.
+    Put { key: &'a str, value: String },
+    /// Appends text to a key's value.
+    Append { key: &'a str, value: String },
+    /// Adds `amount` to a key's numeric value.
     Add {
-        /// The key.
         key: &'a str,
-        /// What is added.
         amount: i64,
-        /// What the number is where the key does not exist.
+        /// The initial value to assume if the key does not exist.
         opening: i64,
     },
 }
 
-/// What a node answers.
+/// The body of a reply from a built-in store.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Reply {
-    /// To a get.
+    /// The reply to a get.
     Value {
         /// `None` if the key was never written.
         value: Option<String>,
-        /// Its version.
+        /// The value's version, in a store-specific format.
         #[serde(default)]
         version: Value,
     },
-    /// To a get, where concurrent values are kept side by side.
+    /// The reply to a get from a store that keeps concurrent values.
     Siblings {
-        /// All of them; none if the key was never written.
+        /// All concurrent values; empty if the key was never written.
         values: Vec<Sibling>,
     },
-    /// To a put or a delete.
+    /// The reply to a successful put, append or delete.
     Stored {
-        /// The version it got.
+        /// The version assigned to the write.
         #[serde(default)]
         version: Value,
     },
-    /// To a compare-and-set.
+    /// The reply to a compare-and-set.
     Cas {
-        /// Whether the key held what was expected.
+        /// Whether the key held the expected value.
         swapped: bool,
-        /// What it held.
+        /// The value that the key held.
         #[serde(default)]
         seen: Option<String>,
     },
-    /// To a transaction.
+    /// The reply to a transaction.
     Transaction {
-        /// Whether it happened.
         committed: bool,
-        /// For each part what it read.
+        /// The value that each micro-operation read.
         seen: Vec<Option<String>>,
     },
-    /// To a request for a session.
-    Session {
-        /// Its number.
-        id: u64,
-    },
-    /// To a change of members: it is committed.
+    /// The reply to a request to open a session.
+    Session { id: u64 },
+    /// The membership change is committed.
     Members {},
-    /// To a transfer: another node leads.
+    /// Leadership has moved to another node.
     Transferred {},
-    /// It certainly did not happen.
+    /// The request definitely had no effect.
     Failed(Note),
-    /// It may have happened, then or later.
+    /// The request may have taken effect, or may still do so.
     Unknown(Note),
-    /// To a question for replicas.
+    /// The reply to a replica query.
     Replicas {
-        /// Home replicas, ring order.
+        /// The key's home replicas, in ring order.
         nodes: Vec<String>,
     },
-    /// To a question for status.
+    /// The reply to a status query.
     Status(serde_json::Map<String, Value>),
 }
 
-/// One of several values of a key.
+/// One of the concurrent values of a key.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 pub(crate) struct Sibling {
-    /// The value; `None` where the key was deleted.
+    /// The value; `None` for a tombstone.
     pub(crate) value: Option<String>,
-    /// Its version.
+    /// The value's version, in a store-specific format.
     #[serde(default)]
     pub(crate) version: Value,
 }
 
-/// Why an operation did not succeed.
+/// The error details in a `Failed` or `Unknown` reply.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(crate) struct Note {
-    /// A short word: `no-quorum`, `timeout`.
+    /// A short error code, such as `no-quorum` or `timeout`.
     pub(crate) kind: String,
-    /// For a person.
+    /// A human-readable description.
     #[serde(default)]
     pub(crate) message: String,
-    /// Who would have answered.
+    /// The current leader, if the node knows it.
     #[serde(default)]
     pub(crate) leader: Option<String>,
 }
@@ -227,18 +184,18 @@ struct ReplyHeader {
     id: u64,
 }
 
-/// Why no reply can be had from a connection any more.
+/// An error that makes a connection to a node unusable.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WireError {
     /// The connection broke or could not be made.
     #[error(transparent)]
     Io(#[from] std::io::Error),
-    /// The peer sent something that is no reply.
+    /// The peer sent something that is not a valid reply.
     #[error("malformed response: {0}")]
     Malformed(String),
 }
 
-/// One connection to one node; one request at a time.
+/// A connection to one node of a built-in store, with one request in flight at a time.
 pub(crate) struct Connection {
     stream: TcpStream,
     client: String,
@@ -267,8 +224,8 @@ impl Connection {
         })
     }
 
-    /// Encodes a request; [`Connection::exchange`] sends it. `stamp` tells a store with sessions,
-    /// within the client's `session`, whether it has seen this operation before.
+    /// Encodes a request; [`WireConnection::exchange`] sends it. A store with sessions uses
+    /// `session` and `stamp` to detect duplicate operations.
     pub(crate) fn encode(
         &mut self,
         request: &Request<'_>,
@@ -312,12 +269,12 @@ impl Connection {
     }
 }
 
-/// How long the first attempt to connect may take; each further one twice as long. The kernel
-/// accepts for a busy node, too; and a first packet lost on a link that is coming up is sent again
-/// by TCP only after a second, but by us at once.
+/// Timeout of the first connection attempt; it doubles on each retry. It can be short because the
+/// kernel accepts even for a busy node, and retrying beats TCP's 1 s retransmission of a SYN that
+/// is lost while a link comes up.
 const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Asks one question on a connection of its own, all within `timeout`.
+/// Sends one request on a new connection and waits for the reply, all within `timeout`.
 pub(crate) async fn ask(
     address: SocketAddr,
     request: &Request<'_>,
@@ -332,7 +289,7 @@ pub(crate) async fn ask(
     .map_err(|_| timed_out("response"))?
 }
 
-/// Connects, and does not wait for a lost packet. A refusal is final.
+/// Connects, retrying on timeouts rather than waiting for a retransmission. Other errors are final.
 async fn connect_soon(address: SocketAddr) -> Result<Connection, WireError> {
     let mut patience = FIRST_CONNECT_TIMEOUT;
     loop {

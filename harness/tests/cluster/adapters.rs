@@ -1,11 +1,11 @@
-//! Stores that answer clients in ways of their own: errors behind status 200, redirects, ports that
-//! open late or never, transactions and nothing else. A run works, or names the cause.
+//! Runs against stores with unusual interfaces: errors with status 200, redirects, ports that open
+//! late or never, and transaction-only clients. Each run must succeed or report the cause.
 
 use std::fs;
 
 use crate::common::{LINES, Said, Squall, exit_code, require_python, sandbox_or_skip};
 
-/// n1 has the data. The others pass requests on, or redirect their clients.
+/// A Python store in which n1 holds the data and the other nodes proxy or redirect to n1.
 const STORE: &str = r#"
 import http.client, http.server, json, random, socket, sys, threading
 how, me, first, data, lock = sys.argv[1], sys.argv[2], sys.argv[3].split(",")[0], {}, threading.Lock()
@@ -37,7 +37,7 @@ class Server(http.server.ThreadingHTTPServer): request_queue_size = 128
 Server((me, 8080), Node).serve_forever()
 "#;
 
-/// A cluster file for the store, with more lines before `[http]`.
+/// Returns a cluster file for `STORE`, with `extra_fields` inserted before `[http]`.
 fn file(run: &str, more: &str) -> String {
     format!(
         "port = 8080\nrun = '''{run}'''\n{more}\n[http]\nread = \"GET /$KEY\"\n\
@@ -49,7 +49,7 @@ fn store(how: &str) -> String {
     format!("exec python3 $FILES/store.py {how} $IP $PEERS")
 }
 
-/// The program in a folder with the store.
+/// Creates a test directory that contains `store.py`. Returns `None` if the test must be skipped.
 fn begin() -> Option<Squall> {
     require_python();
     let squall = sandbox_or_skip()?;
@@ -117,7 +117,7 @@ fn a_question_for_the_leader_that_takes_too_long_is_named() {
     assert!(said.stdout.contains("`leader` check did not finish within 2 s"), "{}", said.text());
 }
 
-/// Lists in the memory of n1, behind a client that ends at anything but a transaction.
+/// An in-memory list-append store. Its client exits on any request other than a transaction.
 const LISTS: &str = r#"
 import lines
 lists = {}
@@ -192,7 +192,7 @@ fn a_program_that_starts_another_one_is_named_with_it() {
     assert!(kept.contains("\"starts\""), "{kept}");
 }
 
-/// Sends each message that is new to its neighbours, whom it knows from `topology` alone.
+/// A Maelstrom node that forwards new messages to the neighbours listed in `topology`.
 const GOSSIP: &str = r#"
 import json, sys
 me, neighbours, seen = None, [], []

@@ -1,5 +1,5 @@
-//! Bad moments of a run: a node that dies by itself, one that never becomes ready, a full disk.
-//! Each has its own verdict and shows the place.
+//! Runs that go wrong without an injected fault: a node crashes or never becomes ready, or the disk
+//! fills up. Each case has its own verdict and reports the cause.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -8,7 +8,7 @@ use std::process::Command;
 
 use crate::common::{Said, Squall, exit_code, finish, sandbox_or_skip};
 
-/// Runs the program with an `etcd` of our own making first in its `PATH`.
+/// Runs Squall with `script` as a fake `etcd` at the front of `PATH`.
 fn run_with_etcd(squall: &Squall, script: &str, args: &[&str]) -> Said {
     let folder = squall.folder().join("bin");
     fs::create_dir_all(&folder).expect("a folder for the script");
@@ -25,7 +25,7 @@ fn run_with_etcd(squall: &Squall, script: &str, args: &[&str]) -> Said {
     finish(squall.spawn_with(args, &[("PATH", &search)]))
 }
 
-/// A plan whose nodes must be ready within three seconds, so that the tests need not wait.
+/// Writes a plan with a start-up timeout of 3 s, to keep the tests short, and returns its path.
 fn impatient_plan(squall: &Squall) -> String {
     let plan = squall.run(&["plan", "etcd", "--faults", "none", "--seed", "1", "--time", "2s"]);
     assert_eq!(exit_code(&plan), 0, "{}", plan.text());
@@ -89,7 +89,8 @@ fn a_node_that_dies_by_itself_is_a_crash_with_its_log() {
     assert_eq!(exit_code(&squall.run(&["check", "latest"])), 1);
 }
 
-/// Kills the node process whose command line contains `words`, but not those that stand above it.
+/// Kills the quorum node whose command line contains `pattern`, but not its ancestors. Returns
+/// whether a process was killed.
 fn kill_process(words: &str) -> bool {
     let found =
         fs::read_dir("/proc").expect("/proc can be read").flatten().map(|entry| entry.path()).find(

@@ -1,4 +1,4 @@
-//! Runs behind a balancer, and runs above an overlay: what clients and faults see of them.
+//! Runs with a load balancer or an overlay network, and their effect on clients and faults.
 
 #![allow(
     clippy::unwrap_used,
@@ -14,7 +14,7 @@ fn lines(path: &std::path::Path) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-/// Whether the machine lacks a piece that only this needs; the run says which.
+/// Skips the test and returns `true` if the run failed with an error that mentions `feature`.
 fn lacks(said: &Said, piece: &str) -> bool {
     let missing = said.status.code() == Some(255) && said.stderr.contains(piece);
     if missing {
@@ -79,7 +79,7 @@ fn clients_behind_a_balancer_reach_all_nodes_and_its_faults_bite_and_heal() {
             "{proofs:?}"
         );
     }
-    // Every node coordinated something: the balancer takes them in turn.
+    // The balancer is round-robin, so every node must have coordinated a request.
     for node in ["n1", "n2", "n3", "n4", "n5"] {
         let trace =
             std::fs::read_to_string(squall.latest().join("nodes").join(node).join("trace.jsonl"))

@@ -1,5 +1,5 @@
-//! The pages in a real browser: they load without a complaint, fit a wide and a narrow screen,
-//! light and dark, and whatever a key or a value says stays text.
+//! Tests of the HTML pages in a real browser. They must load without console errors, fit wide and
+//! narrow windows in both colour schemes, and escape all keys and values.
 
 mod chromium;
 mod report;
@@ -10,16 +10,15 @@ use crate::common::{Squall, exit_code, installed};
 use chromium::Browser;
 use serde_json::{Value, json};
 
-/// Largest page, in bytes.
 const PAGE_BYTES_MAX: u64 = 1 << 20;
 
-/// Widths of the window: a screen, and a narrow one.
+/// Window widths in pixels: a desktop screen and a narrow window.
 const WIDTHS: [u64; 2] = [1440, 800];
 
 const HOSTILE: &str = "k\"></script></style></svg><img src=x onerror=\"document.title='owned'\"><script>document.title='owned'</script>'&\u{202e}\u{0}\u{1b}[31m\u{200b}\r\n";
 
-/// Lines of a history: `(process, function, argument, invoked, returned, seen)`, times in
-/// milliseconds.
+/// Builds a history from rows of `(process, function, argument, invoked, returned, result)`, with
+/// times in milliseconds.
 fn history(key: &str, rows: &[(u64, &str, Value, u64, u64, Value)]) -> String {
     let mut events: Vec<(u64, bool, String)> = Vec::new();
     for (process, f, argument, invoked, returned, seen) in rows {
@@ -34,7 +33,8 @@ fn history(key: &str, rows: &[(u64, &str, Value, u64, u64, Value)]) -> String {
     events.into_iter().map(|(.., line)| line + "\n").collect()
 }
 
-/// One violation per model, and hostile text wherever text may stand.
+/// Returns `(name, model, history)` for one violation per model, and for violations with hostile
+/// keys, values and node names.
 fn violations() -> Vec<(&'static str, &'static str, String)> {
     let null = || Value::Null;
     let crowd = |n: u64| (100 + n, "enqueue", json!(1_000 + n), 11 + n, 60 + n, json!(1_000 + n));
@@ -106,7 +106,7 @@ fn the_page_of_a_violation_loads_fits_and_runs_nothing() {
     }
     let squall = Squall::new();
     let mut browser = Browser::start(squall.folder());
-    // Where a person wants to look: `SQUALL_SCREENSHOTS=DIR cargo test -p squall --test cluster browser`.
+    // To save screenshots: `SQUALL_SCREENSHOTS=DIR cargo test -p squall --test cluster browser`.
     let shots = std::env::var_os("SQUALL_SCREENSHOTS").map(PathBuf::from);
     for (name, model, lines) in violations() {
         let page = page_of(&squall, name, model, &lines);

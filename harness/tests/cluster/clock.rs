@@ -1,6 +1,6 @@
-//! Clock faults, end to end: stores that do not rely on the wall clock stay valid, those that do
-//! are found out, and every clock is seen to be wrong and right again, by the node's own answer
-//! where it gives one.
+//! End-to-end tests of clock faults. Stores that do not rely on the wall clock stay valid, and
+//! those that do are found invalid. Probes confirm each fault and its healing, using the node's own
+//! report of the time where there is one.
 #![cfg(target_arch = "x86_64")]
 
 use std::fs;
@@ -13,7 +13,7 @@ use crate::common::{
 };
 use serde_json::{Value, json};
 
-/// The values of all lines of the newest history that have this `f`.
+/// Returns the `value` of every line with this `f` in the latest run's history.
 fn values(squall: &Squall, f: &str) -> Vec<Value> {
     let history =
         fs::read_to_string(squall.latest().join("history.jsonl")).expect("the run left a history");
@@ -23,13 +23,13 @@ fn values(squall: &Squall, f: &str) -> Vec<Value> {
     lines.filter(|line| line["f"] == f).map(|line| line["value"].clone()).collect()
 }
 
-/// What the probes of this stage saw of clocks.
+/// Returns the clock probe results of all faults at `stage`.
 fn seen(squall: &Squall, stage: &str) -> Vec<Value> {
     let stages = values(squall, "clock").into_iter().filter(|value| value["stage"] == stage);
     stages.map(|value| value["probe"]["clock"].clone()).collect()
 }
 
-/// The host's wall clock less its monotonic one, in ns: changes if somebody sets it.
+/// Returns the host's wall clock minus its monotonic clock, which changes if the time is set.
 fn host_clock_ns() -> i64 {
     let ns = |clock| {
         let now = rustix::time::clock_gettime(clock);
@@ -106,7 +106,7 @@ fn versions_that_are_made_of_the_wall_clock_are_invalid_by_a_fault_outside_their
     );
 }
 
-/// A plan with these injections; they are told when the storm begins.
+/// Writes a plan and returns its path. `schedule` receives the fault phase's start time in ms.
 fn plan(squall: &Squall, system: &str, time: &str, schedule: impl FnOnce(u64) -> Value) -> PathBuf {
     let words = ["plan", system, "--faults", "clock", "--seed", "1", "--time", time];
     let text = squall.run(&[&words[..], &LIGHT].concat()).stdout;
@@ -127,9 +127,10 @@ fn a_node_that_is_killed_comes_back_with_its_clock_as_wrong_as_it_was() {
     let path = plan(&squall, "quorum", "14s", |start_ms| {
         json!([
             {"id": 0, "at_ms": start_ms, "for_ms": 9_000, "fault": jump("n1", 3_600_000)},
-            // After the node has told of the jump.
+            // The kill comes after the node has reported the jump.
             {"id": 1, "at_ms": start_ms + 1_500, "for_ms": 300, "fault": {"kill": {"target": {"node": "n1"}}}},
-            // Seconds after the restart and before the first jump ends: a late fault stays in between.
+            // Starts seconds after the restart and ends well before the first jump, even if
+            // delayed.
             {"id": 2, "at_ms": start_ms + 5_500, "for_ms": 700, "fault": jump("n1", 1_000)},
         ])
     });
@@ -146,8 +147,8 @@ fn a_node_that_is_killed_comes_back_with_its_clock_as_wrong_as_it_was() {
     );
 }
 
-/// A script in place of etcd that starts the real one at last; the folder to look it up in. `None`
-/// without etcd.
+/// Writes an `etcd` wrapper script that runs `prelude` and then the real etcd. Returns the script's
+/// directory, or `None` if etcd is not installed.
 fn wrapped_etcd(squall: &Squall, before: &str) -> Option<PathBuf> {
     let etcd = Path::new("/usr/bin/etcd");
     if !etcd.exists() {
@@ -166,7 +167,8 @@ fn wrapped_etcd(squall: &Squall, before: &str) -> Option<PathBuf> {
     Some(bin)
 }
 
-/// Two jumps: of an hour, which shows in whole seconds, and of a millisecond, which does not.
+/// Runs etcd with two clock jumps: 1 h, which shows at one-second resolution, and 1 ms, which does
+/// not.
 fn run_etcd(squall: &Squall, bin: &Path) -> crate::common::Said {
     let plan = plan(squall, "etcd", "8s", |start_ms| {
         json!([
@@ -190,7 +192,7 @@ fn a_static_go_database_behind_a_script_tells_of_its_wrong_clock_itself() {
     assert_eq!(by, ["node", "proxy"], "{bitten:?}");
     assert!(bitten.iter().all(|proof| proof["ok"] == true), "{bitten:?}");
     assert!(run.stdout.contains("fault 1 (clock): verified indirectly"), "{}", run.stdout);
-    // Whole seconds do not tell whether a clock is right again.
+    // One-second resolution cannot confirm that a clock is correct again.
     let healed = seen(&squall, "healed");
     assert!(healed.iter().all(|proof| proof["ok"] == true && proof["by"] == "proxy"), "{healed:?}");
 }

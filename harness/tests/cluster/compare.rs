@@ -1,4 +1,4 @@
-//! Settings side by side, and a gate that a version must pass.
+//! End-to-end tests of `squall compare` and `squall gate`.
 
 use serde_json::Value;
 
@@ -57,6 +57,7 @@ fn an_upgrade_that_drops_fields_does_not_pass_the_gate() {
             .join(it)
             .exists())
     );
-    // The control names it twice.
+    // The control run names this file twice, as the old and the new build, and must leave it
+    // intact.
     assert_eq!(std::fs::metadata(&old).expect("it stays").len(), length);
 }

@@ -1,10 +1,10 @@
-//! Crashes at the writes, syncs and renames of a program that knows nothing of Squall.
+//! Crash-point faults at the writes, syncs and renames of an uninstrumented program.
 
 use std::fs;
 
 use crate::common::{Said, disks_or_skip, exit_code, require_python};
 
-/// One node that saves all its data with each write: `in-place`, or `safely` by a rename.
+/// A single-node store that rewrites its data on every write, `in-place` or `safely` by a rename.
 const STORE: &str = r#"
 import http.server, json, os, sys, threading
 
@@ -59,7 +59,7 @@ fn run(how: &str, disclaims: &str) -> Option<Said> {
     Some(squall.run(&words))
 }
 
-/// The file is empty between its `open` and its `write`. No crash at a sync shows that.
+/// The file is empty between `open` and `write`, which a crash at a sync cannot reveal.
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_kill_before_a_write_finds_a_file_that_is_rewritten_in_place() {

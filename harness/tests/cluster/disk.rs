@@ -1,5 +1,5 @@
-//! Faults of disks end to end: proved by bytes, survived by what claims to survive them, and a lie
-//! that comes out.
+//! End-to-end tests of disk faults. Probes confirm each fault with real I/O, the stores survive the
+//! faults they claim to tolerate, and a lying `fsync` is detected.
 
 use std::fs;
 
@@ -8,7 +8,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-/// What the disk's probe said at each such stage of a kind of fault; all of them have to be proofs.
+/// Returns the disk probes' messages for `kind` at `stage`, and asserts that all probes succeeded.
 fn said(squall: &Squall, kind: &str, stage: &str) -> Vec<String> {
     let history = fs::read_to_string(squall.latest().join("history.jsonl")).expect("a history");
     let events = history.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
@@ -122,8 +122,7 @@ fn a_disk_without_room_or_rights_or_speed_is_proved_and_survived() {
     }
 }
 
-/// Runs raft with this one fault of n2's disk, and returns the ends of n2's processes by
-/// themselves.
+/// Runs Raft with one fault on n2's disk, and returns the events of n2 exiting by itself.
 fn damage(squall: &Squall, fault: &Value) -> Vec<Value> {
     let plan = squall.run(&["plan", "raft", "--faults", "none", "--seed", "8", "--time", "9s"]);
     let mut plan: Value = serde_json::from_str(&plan.stdout).expect("a plan");

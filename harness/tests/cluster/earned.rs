@@ -1,4 +1,5 @@
-//! `VALID` must be earned: stores that would pass if the absence of a violation were enough.
+//! Tests that `VALID` requires evidence, using stores that would pass if the absence of a violation
+//! were enough.
 
 use std::fs;
 
@@ -7,7 +8,7 @@ use crate::quirky::{STORE, call, describe, expect, run, run_changed, verdict};
 
 const ONE_KILL: &str = "--nodes 1 --time 4s --faults kill --seed 5";
 
-/// n1 serves, and the others refuse everything.
+/// Returns a store command with which n1 serves requests and all other nodes refuse them.
 fn primary_only() -> String {
     format!("[ $ID = 1 ] || quirk=refuses; {STORE} $quirk")
 }
@@ -89,7 +90,8 @@ fn clients_are_not_sent_to_nodes_whose_port_never_opened() {
     assert_eq!(verdict(&squall)["numbers"]["outcomes"]["failed"], 0);
 }
 
-/// With the usual bounds the run would wait for hours, so the test's own time limit is the assertion.
+/// Waiting for the node would take hours with these timeouts, so the test's time limit is the
+/// assertion.
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn nobody_waits_for_a_node_that_has_exited() {

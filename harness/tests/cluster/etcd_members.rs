@@ -1,12 +1,13 @@
-//! Members of a real etcd cluster go and come back, each time as new ones, and the run proves both.
+//! Membership faults on a real etcd cluster. Removed nodes rejoin as new members, and probes
+//! confirm both changes.
 
 use crate::common::{
     Squall, exit_code, final_readers, installed, play, said, sandbox_or_skip, stage,
 };
 use serde_json::{Value, json};
 
-/// Runs three members and two spare nodes with these faults alone, and sees that what came of it is
-/// valid.
+/// Runs `schedule` on three members and two spares, and asserts that the run is valid. Returns the
+/// fault stages, or `None` if the test must be skipped.
 fn run_with(schedule: &[Value]) -> Option<(Squall, Vec<Value>)> {
     let squall = sandbox_or_skip()?;
     if !installed("etcd", "etcd-server") {
@@ -31,7 +32,7 @@ fn state(stages: &[Value], id: u64) -> Value {
     stage(stages, id, "applied")["resolved"]["resolved"]["state"].clone()
 }
 
-/// How the processes of a node ended while the run went on, and whether that was expected.
+/// Returns, for each exit of `node` during the run, whether it was expected.
 fn ends(squall: &Squall, node: &str) -> Vec<bool> {
     let history =
         std::fs::read_to_string(squall.latest().join("history.jsonl")).expect("a history");
@@ -42,7 +43,7 @@ fn ends(squall: &Squall, node: &str) -> Vec<bool> {
         .collect()
 }
 
-/// The lives that a node began with nothing.
+/// Returns the names of the data directories of the incarnations that `node` started empty.
 fn lives(squall: &Squall, node: &str) -> Vec<String> {
     let data = squall.latest().join("nodes").join(node).join("data");
     let names = std::fs::read_dir(data).expect("a data folder").flatten();

@@ -1,4 +1,4 @@
-//! A run that is recorded in an emulated machine comes again with the same bytes.
+//! Tests that a run recorded in a QEMU virtual machine replays byte for byte.
 
 use std::fs;
 use std::io::Read;
@@ -8,13 +8,15 @@ use flate2::read::GzDecoder;
 
 use crate::common::{Squall, exit_code, installed, missing, sandbox_alone_or_skip};
 
-/// Events in a log of QEMU. Its last eight bytes are one event, a count of instructions, and two more.
+/// Event codes in QEMU's replay log, whose last eight bytes are one event, an instruction count and
+/// two more events.
 const QUIT: u8 = 0x0c;
 const INSTRUCTIONS: u8 = 0;
 
-/// The program, if an emulated machine can be started here.
+/// Returns the test fixture, or `None` if QEMU or etcd is not available.
 pub(crate) fn exact_or_skip() -> Option<Squall> {
-    // The machine computes all the time, and others wait for answers in milliseconds.
+    // Runs alone: the emulator saturates the CPU, and other tests expect replies within
+    // milliseconds.
     let squall = sandbox_alone_or_skip()?;
     let said = squall.run(&["doctor"]);
     let line = said.stdout.lines().find(|line| line.starts_with("exact replay"));
@@ -41,20 +43,20 @@ fn a_recorded_run_comes_again_with_the_same_bytes_and_never_another_one() {
     let history = read(&folder.join("history.jsonl"));
     assert!(history.len() > 1_000, "clients did something: {}", run.text());
 
-    // An order to quit would stand before the last instructions, and race with them in a replay.
+    // A quit event before the last instructions would race with them in a replay.
     let mut log = Vec::new();
     let packed = read(&folder.join("exact/log.gz"));
     GzDecoder::new(&packed[..]).read_to_end(&mut log).expect("the log is packed");
     assert_ne!(log[log.len() - 8..][..2], [QUIT, INSTRUCTIONS]);
 
-    // The machine stands beside the run, wherever new results go.
+    // The virtual machine's files are found next to the recorded run, whatever `--out` is.
     let elsewhere = tempfile::tempdir().expect("a folder can be made");
     let [path, out] = [&*folder, elsewhere.path()].map(|path| path.display().to_string());
     let again = squall.run(&["replay", &path, "--exact", "--out", &out]);
     assert_eq!(exit_code(&again), exit_code(&run), "{}", again.text());
     assert!(again.stdout.contains("files are byte-identical to the recording"), "{}", again.text());
 
-    // What cannot be the same is refused before it starts.
+    // A replay that cannot be identical is rejected before it starts.
     let other = squall.run(&["replay", "latest", "--exact", "--", "etcd", "--serializable"]);
     assert_eq!(exit_code(&other), 254, "{}", other.text());
     let recording = folder.join("exact/recording.json");

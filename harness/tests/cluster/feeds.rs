@@ -1,10 +1,10 @@
-//! Change feeds of a small store, which does them right, or with one mistake.
+//! End-to-end tests of change feeds, on a small store that is either correct or has one bug.
 
 use std::fs;
 
 use crate::common::{Said, exit_code, require_python, sandbox_or_skip};
 
-/// One node holds all data in memory and keeps every change. `MISTAKE` says what its feeds do wrong.
+/// A single-node in-memory store that logs every change. `MISTAKE` selects the bug in its feeds.
 const STORE: &str = r#"
 import json, socketserver, sys, threading
 MISTAKE = sys.argv[2]
@@ -47,7 +47,7 @@ socketserver.ThreadingTCPServer.request_queue_size = 128
 socketserver.ThreadingTCPServer((sys.argv[1], 7000), Node).serve_forever()
 "#;
 
-/// Passes every line on, and every answer back: those of a feed come at any time.
+/// A client that relays requests and responses, and streams a feed's events as they arrive.
 const CLIENT: &str = r#"
 import json, socket, sys
 nodes = {}
@@ -66,7 +66,7 @@ for line in sys.stdin:
     print(node.readline(), end="", flush=True)
 "#;
 
-/// A run with three feeds; `None` if it cannot be made here.
+/// Runs the feed workload on a store with `bug`. Returns `None` if the test must be skipped.
 fn run(mistake: &str) -> Option<Said> {
     require_python();
     let squall = sandbox_or_skip()?;

@@ -1,9 +1,9 @@
-//! A night of runs, its parts on several machines, and a run that is made again.
+//! End-to-end tests of fuzzing campaigns, merging their shards, and replaying a run.
 
 use crate::common::{Squall, exit_code, sandbox_or_skip};
 use serde_json::Value;
 
-/// Short and calm: what is tested is what becomes of the runs.
+/// Options for short, fault-free runs: only the handling of the results is under test.
 const CALM: [&str; 5] = ["--", "--time", "3s", "--faults", "none"];
 
 fn fuzz(squall: &Squall, words: &[&str]) -> crate::common::Said {
@@ -85,7 +85,7 @@ fn another_build_is_tested_and_named() {
     assert_eq!(program["path"], other.display().to_string(), "{}", run.text());
     let header = read("history.jsonl").lines().next().map(str::to_owned).expect("a header");
     let header: Value = serde_json::from_str(&header).expect("it is JSON");
-    // The file says its format and build, too.
+    // Fields are compared singly because `program.json` also records its format and build.
     for field in ["named", "path", "sha256", "version"] {
         assert_eq!(header["program"][field], program[field], "{field}");
         assert!(!program[field].is_null(), "{field}");

@@ -1,5 +1,5 @@
-//! Nodes that run from a container image, which the tests make without an engine: it starts as root,
-//! gives its data to another user, and goes on as that one.
+//! Runs nodes from a container image that the tests build without a container engine. Its program
+//! starts as root, hands its data to another user, and switches to that user.
 
 use std::fs;
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::exact::exact_or_skip;
 
 const CLUSTER: &str = "image = \"store.tar\"\nport = 8080\n[http]\nread = \"GET /$KEY\"\nwrite = \"PUT /$KEY\\n\\n$VALUE\"\n";
 
-/// The program, in a folder with the image `store.tar` and the cluster file `store.toml`.
+/// Creates a test directory with the image `store.tar` and the cluster file `store.toml`.
 fn begin() -> Option<Squall> {
     begin_with(disks_or_skip)
 }
@@ -49,7 +49,7 @@ fn begin_with(program: fn() -> Option<Squall>) -> Option<Squall> {
     Some(squall)
 }
 
-/// Writes the cluster file with more fields.
+/// Writes `store.toml` with the additional `fields`.
 fn write(squall: &Squall, fields: &str) {
     fs::write(squall.folder().join("store.toml"), format!("{fields}\n{CLUSTER}")).expect("a file");
 }
@@ -59,10 +59,10 @@ fn run(squall: &Squall, words: &[&str]) -> Said {
     finish(squall.spawn_with(words, &[("SQUALL_CACHE", &cache)]))
 }
 
-/// A run of one node, which is consistent as long as it keeps its data.
+/// Runs a single node with `faults`. The store is consistent as long as it loses no data.
 fn play(squall: &Squall, faults: &str) -> Said {
     let words = ["run", "store.toml", "--nodes", "1", "--time", "9s", "--seed", "3"];
-    // On other disks, the sync of a probe may save what the store has not synced.
+    // Under other disk rules, a probe's sync could persist data that the store has not synced.
     run(squall, &[&words[..], &["--disk-rules", "posix-strict", "--faults", faults]].concat())
 }
 

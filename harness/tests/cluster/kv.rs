@@ -1,12 +1,11 @@
-//! `squall node` and `squall kv` by hand: a person starts a cluster without any sandbox and talks
-//! to it.
+//! Tests of `squall node` and `squall kv` as used by hand, on a cluster without a sandbox.
 
 use std::net::TcpListener;
 use std::process::Child;
 
 use crate::common::{Squall, exit_code};
 
-/// A node that is killed with the test.
+/// A node process that is killed on drop.
 struct Node(Child);
 
 impl Drop for Node {
@@ -19,7 +18,7 @@ impl Drop for Node {
 #[test]
 fn a_person_starts_nodes_and_talks_to_them() {
     let squall = Squall::new();
-    // Ports that were free a moment ago; all are held until the last is known, so that they differ.
+    // Finds free ports. All listeners stay open until the last is bound, so that the ports differ.
     let held: Vec<TcpListener> =
         (0..3).map(|_| TcpListener::bind("127.0.0.1:0").expect("a free port")).collect();
     let addresses: Vec<String> =

@@ -1,5 +1,5 @@
-//! Limits on what nodes may use, and faults that beat: seen to bite, seen to heal, and nothing left
-//! on the host, however a run ends.
+//! End-to-end tests of resource limits and periodic faults. They must take effect, heal, and leave
+//! nothing on the host, however the run ends.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,8 +11,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-/// The groups of the test's own runs, by who keeps them. Other tests may make some at the same
-/// time.
+/// Returns the cgroups of the run `run_name`, ignoring those of concurrent tests.
 fn groups(run_folder: &str) -> Vec<PathBuf> {
     let begins = format!("squall-{run_folder}.");
     let is_ours = |path: &PathBuf| {
@@ -21,7 +20,7 @@ fn groups(run_folder: &str) -> Vec<PathBuf> {
     host().2.into_iter().filter(is_ours).collect()
 }
 
-/// The program, if the machine also takes groups of ours.
+/// Returns the test fixture, or `None` if Squall cannot create cgroups on this machine.
 fn groups_or_skip() -> Option<Squall> {
     let squall = sandbox_or_skip()?;
     let run = squall
@@ -68,8 +67,7 @@ fn faults_that_beat_come_again_and_again() {
         "--seed",
         "3",
     ]);
-    // A leader that is killed again and again need not be missed: whatever it proves, it is no
-    // violation and no error.
+    // Repeatedly killing the leader need not cause a failover, so the run may be valid or vacuous.
     assert!(matches!(exit_code(&run), 0 | 3), "{}", run.text());
     for kind in ["restart-storm", "stutter"] {
         probes(&squall, kind, "probed");
@@ -107,7 +105,7 @@ fn limits_bite_and_heal_and_leave_no_group() {
     }
     assert!(probes("memory", "healed").iter().all(|probe| probe["launched"] == true));
     probes("fd", "probed");
-    // One whose node is down by then is asked for, and no more.
+    // Matched by ID, because a fault whose node is down is requested but never probed.
     let asked = events(&squall, "fd", "asked");
     for probed in events(&squall, "fd", "probed") {
         let asked = asked.iter().find(|asked| asked["id"] == probed["id"]).expect("it was asked");
@@ -173,7 +171,7 @@ fn a_killed_controller_leaves_no_group_and_a_killed_keeper_only_until_the_next_r
     assert_eq!(told.filter(|line| line.contains(&third)).count(), 2, "{}", examined.text());
 }
 
-/// Covers the groups' hierarchies in a mount namespace of its own, as a container does.
+/// Hides the cgroup hierarchies in a private mount namespace, as a container does.
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn what_the_machine_refuses_is_left_out_of_all_and_an_error_if_named() {
@@ -206,7 +204,7 @@ fn what_the_machine_refuses_is_left_out_of_all_and_an_error_if_named() {
     let verdict = fs::read_to_string(squall.latest().join("verdict.json")).expect("verdict.json");
     let again = squall.run(&["check", "latest"]).stdout;
     for text in [&stdout, &verdict, &again] {
-        // Sentences for people break at the width of a terminal.
+        // The text output is wrapped to the terminal's width, so whitespace is normalised.
         let words: Vec<&str> = text.split_whitespace().collect();
         let said = "not tested: cpu: cannot limit cpu with a cgroup: cannot create ";
         assert!(words.join(" ").contains(said), "{text}");
@@ -225,7 +223,8 @@ fn what_the_machine_refuses_is_left_out_of_all_and_an_error_if_named() {
     );
 }
 
-/// Runs the program in a mount namespace of its own, in which a shell did something before.
+/// Runs Squall in a private mount namespace after the shell command `setup`. Returns the exit code,
+/// stdout and stderr.
 fn after(squall: &Squall, before: &str, arguments: &str) -> (Option<i32>, String, String) {
     let script = format!("{before} && exec {} {arguments}", env!("CARGO_BIN_EXE_squall"));
     let output = Command::new("unshare")
@@ -238,7 +237,7 @@ fn after(squall: &Squall, before: &str, arguments: &str) -> (Option<i32>, String
     (output.status.code(), text(&output.stdout), text(&output.stderr))
 }
 
-/// A green run without a fault would say that a storm was survived.
+/// A run that passed without any fault would wrongly suggest that the store survived faults.
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_run_that_would_lose_every_fault_is_a_usage_error_and_never_a_pass() {
@@ -246,7 +245,7 @@ fn a_run_that_would_lose_every_fault_is_a_usage_error_and_never_a_pass() {
     if !nix::unistd::geteuid().is_root() {
         return skip("only root can cover /sys/fs/cgroup and /dev/fuse to try it");
     }
-    // A device file on a file system without devices can be seen and not opened.
+    // A device file on a `nodev` file system is visible but cannot be opened.
     let no_disks = "mkdir covered && mount -t tmpfs -o nodev none covered && mknod covered/fuse c 10 229 && mount --bind covered/fuse /dev/fuse";
     let run = "run quorum --time 3s --seed 1";
     for runs in ["", "--runs 2"] {
@@ -272,6 +271,6 @@ fn a_run_that_would_lose_every_fault_is_a_usage_error_and_never_a_pass() {
         "{stderr}"
     );
     let (code, stdout, stderr) = after(&squall, no_disks, &format!("{run} --faults none"));
-    // A loaded machine may do too little to prove anything.
+    // On a loaded machine, too few operations may complete, which makes the run vacuous.
     assert!(matches!(code, Some(0 | 3)) && stdout.contains("no faults"), "{stdout}{stderr}");
 }

@@ -1,5 +1,4 @@
-//! Faults of links, end to end, as a user types them: on the user-space network, and on the
-//! kernel's.
+//! End-to-end tests of link faults, on the user-space switch and on the kernel network.
 
 use std::fs;
 use std::process::Command;
@@ -16,7 +15,7 @@ fn switch_or_skip() -> Option<Squall> {
     Some(squall)
 }
 
-/// The stages of faults of one kind, in the latest run's history.
+/// Returns the stage events of all faults of `kind` in the latest run's history.
 fn stages(squall: &Squall, kind: &str) -> Vec<Value> {
     let history =
         fs::read_to_string(squall.latest().join("history.jsonl")).expect("the run left a history");
@@ -58,15 +57,15 @@ fn valid_under(squall: &Squall, system: &str, faults: &str) {
     );
 }
 
-/// What the latest run made of its plan.
+/// Reads the latest run's `resolved.json`.
 fn resolved(squall: &Squall) -> Value {
     let resolved = fs::read_to_string(squall.latest().join("resolved.json"))
         .expect("the run says what it made of the plan");
     serde_json::from_str(&resolved).expect("it is JSON")
 }
 
-/// Whether a run is valid on a network, with every kind of fault seen to bite and to heal; and
-/// judged so again.
+/// Asserts that `run` is valid on `network`, that each of `faults` took effect and healed, and that
+/// `squall check` agrees.
 fn is_valid(squall: &Squall, run: &Said, network: &str, faults: &str) {
     assert_eq!(exit_code(run), 0, "{}", run.text());
     assert!(run.stdout.contains("VALID") && run.stdout.contains(network), "{}", run.stdout);
@@ -105,7 +104,8 @@ fn raft_is_valid_while_connections_are_reset_and_links_flap() {
     valid_under(&squall, "raft", "reset,flapping,duplicate");
 }
 
-/// Runs a loss on links that are cut until so many milliseconds before the end of the storm.
+/// Injects packet loss on a link that is partitioned until `healed_before_ms` before the end of the
+/// fault phase.
 fn loss_on_cut_links(squall: &Squall, healed_before_ms: u64) -> Said {
     let drawn = squall.run(&["plan", "--seed", "7", "--time", "6s", "--faults", "partition,loss"]);
     let mut plan: Value = serde_json::from_str(&drawn.stdout).expect("a plan is JSON");
@@ -260,7 +260,7 @@ fn who_has_no_tun_gets_a_run_of_all_on_the_kernels_network() {
         "mount -t tmpfs none /dev/net && exec {} run raft --seed 3 --time 9s --faults all",
         env!("CARGO_BIN_EXE_squall")
     );
-    // As an ordinary user, who is root of a namespace.
+    // Runs as root of a user namespace, so that an ordinary user can mount.
     let output = Command::new("unshare")
         .args(["--user", "--map-root-user", "--mount", "sh", "-c", &script])
         .current_dir(squall.folder())
@@ -271,8 +271,7 @@ fn who_has_no_tun_gets_a_run_of_all_on_the_kernels_network() {
     if said.contains("mount: ") {
         return skip(&said);
     }
-    // A run this short need not prove anything of each kind; it must not accuse the store, nor
-    // fail.
+    // A run this short may be inconclusive, but it must not report a violation or a harness error.
     assert!(matches!(output.status.code(), Some(0 | 2 | 3)), "{said}");
     assert_eq!(resolved(&squall)["network"], json!("kernel"), "{said}");
 }
@@ -286,7 +285,8 @@ fn every_packet_of_a_run_is_written_if_asked() {
     for end in ["n1", "n5", "clients"] {
         let bytes =
             fs::read(squall.latest().join(format!("pcap/{end}.pcap"))).expect("there is a file");
-        // Nanoseconds, little endian; then raw IP, and more than the header.
+        // Expects the little-endian nanosecond pcap magic, link type 101 (raw IP), and some
+        // packets.
         assert_eq!((&bytes[..4], bytes[20]), (&[0x4d, 0x3c, 0xb2, 0xa1][..], 101), "{end}");
         assert!(bytes.len() > 10_000, "{end}: {} bytes", bytes.len());
     }

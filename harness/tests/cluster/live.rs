@@ -1,5 +1,5 @@
-//! Clusters that run already: Squall asks them, plays the faults of their cluster file, and leaves
-//! nothing behind, whatever ends it.
+//! Tests of `--live` against a cluster that is already running. Squall sends it requests, injects
+//! the faults of its cluster file, and heals them however the run ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -13,17 +13,17 @@ use nix::sys::signal::Signal;
 
 use crate::common::{Squall, exit_code, finish, interrupt};
 
-/// What all nodes of a cluster share.
+/// State shared by all servers of the mock cluster.
 #[derive(Default)]
 struct Shared {
     values: Mutex<BTreeMap<String, Vec<String>>>,
-    /// Ports of nodes that refuse everything.
+    /// Ports of the servers that answer every data request with 503.
     down: Mutex<BTreeSet<u16>>,
-    /// Whether the third node answers with the value before the last one.
+    /// Whether the third server returns the previous value instead of the latest.
     is_stale: bool,
 }
 
-/// Three servers of one small store, which belong to this test.
+/// Three in-process HTTP servers that share one key-value store.
 struct Cluster {
     shared: Arc<Shared>,
     ports: Vec<u16>,
@@ -48,7 +48,7 @@ impl Cluster {
         Cluster { shared, ports }
     }
 
-    /// A cluster file in the program's folder; `faults` is its end.
+    /// Writes the cluster file `live.toml`, with `faults` appended.
     fn describe(&self, squall: &Squall, faults: &str) {
         let nodes: Vec<String> =
             self.ports.iter().map(|port| format!("\"127.0.0.1:{port}\"")).collect();
@@ -64,7 +64,7 @@ impl Cluster {
     }
 }
 
-/// Answers requests on a connection until it ends.
+/// Serves HTTP requests until the connection closes.
 fn answer_all(stream: TcpStream, (port, number): (u16, usize), shared: &Shared) -> Option<()> {
     stream.set_nodelay(true).ok()?;
     let mut reader = BufReader::new(stream.try_clone().ok()?);
@@ -122,7 +122,7 @@ fn answer(
     (200, String::new())
 }
 
-/// A fault whose commands are files beside the cluster file.
+/// A custom fault whose commands run a script next to the cluster file.
 const OUTAGE: &str = r#"
 [fault.outage]
 start = "bash $FILES/ask down $IP $PORT"
@@ -130,13 +130,13 @@ end   = "bash $FILES/ask up $IP $PORT"
 check = "bash $FILES/ask x $IP $PORT"
 "#;
 
-/// Asks a node without any other program, and fails if that refuses.
+/// A Bash script that sends a GET without external programs, and fails on status 503.
 const ASK: &str = "exec 3<>/dev/tcp/$2/$3\n\
     printf 'GET /%s HTTP/1.1\\r\\n\\r\\n' \"$1\" >&3\n\
     read -r answer <&3\n\
     [[ $answer != *503* ]]\n";
 
-/// A cluster and the program, with a cluster file that has the fault `outage`.
+/// Starts a mock cluster and writes a cluster file with the fault `outage`.
 fn begin(is_stale: bool) -> (Cluster, Squall) {
     let (cluster, squall) = (Cluster::start(is_stale), Squall::new());
     cluster.describe(&squall, OUTAGE);
@@ -150,7 +150,7 @@ fn start(squall: &Squall, more: &[&str]) -> Child {
     squall.spawn_with(&words, &[("XDG_STATE_HOME", &state)])
 }
 
-/// One long fault, which begins after two seconds.
+/// Options for one long fault that starts after two seconds.
 const LONG: [&str; 4] = ["--time=30s", "--fault-every=20s", "--fault-for=18s", "--faults=outage"];
 
 #[test]
@@ -181,7 +181,7 @@ fn signal(pid: i32, signal: Signal) {
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), signal).expect("it runs");
 }
 
-/// The process that does the work of a run.
+/// Returns the PID of the run's worker process, `squall __live`.
 fn worker(squall: &Squall) -> i32 {
     let is_worker = |process: &fs::DirEntry| {
         let line = fs::read(process.path().join("cmdline")).unwrap_or_default();
@@ -207,7 +207,7 @@ fn a_fault_ends_whatever_ends_the_run() {
     assert_eq!(exit_code(&stopped), 130, "{}", stopped.text());
     assert_eq!(cluster.n_down(), 0);
 
-    // The process that works outlives the one that a person has started.
+    // The worker outlives the process that the user started, and heals the fault.
     let mut killed = start(&squall, &LONG);
     until_down();
     killed.kill().expect("it runs");
@@ -215,7 +215,8 @@ fn a_fault_ends_whatever_ends_the_run() {
     until_up();
     squall.wait_for("the end of the run", || squall.processes().is_empty());
 
-    // Nobody is left to end it but the next run: whoever dies first, the other one would end it.
+    // With both processes killed, only the next run can heal the fault. The parent is stopped
+    // first, because either process would heal it on the other's death.
     let mut killed = start(&squall, &LONG);
     until_down();
     signal(i32::try_from(killed.id()).expect("a pid fits"), Signal::SIGSTOP);
@@ -224,7 +225,7 @@ fn a_fault_ends_whatever_ends_the_run() {
     killed.wait().expect("it was killed");
     std::thread::sleep(Duration::from_millis(200));
     assert_eq!(cluster.n_down(), 1);
-    // The file lists other nodes by now, in another order.
+    // The next run's cluster file does not list the faulty node.
     let down = *cluster.shared.down.lock().expect("no server panics").first().expect("one is down");
     let other = *cluster.ports.iter().find(|port| **port != down).expect("one is up");
     Cluster { shared: Arc::clone(&cluster.shared), ports: vec![other] }.describe(&squall, OUTAGE);
@@ -254,7 +255,7 @@ fn what_cannot_be_done_to_such_a_cluster_is_said_before_the_run() {
 #[ignore = "slow: runs a real cluster"]
 fn a_command_never_goes_on_after_the_process_that_would_end_its_fault() {
     let (cluster, squall) = begin(false);
-    // `end` gives the command that hangs all the time that it needs to do harm.
+    // `end` unblocks `start` and then waits, so a surviving `start` would take the node down.
     let slow = "[fault.outage]\n\
         start = 'touch begun; until [ -e ended ]; do sleep 0.05; done; bash ask down $IP $PORT'\n\
         end = 'bash ask up $IP $PORT; touch ended; sleep 1; (sleep 1; touch server) &'\n";

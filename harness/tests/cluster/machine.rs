@@ -1,5 +1,5 @@
-//! The sandbox behaves like a real machine: what a kill keeps, what a disk can do, and what a moved clock
-//! does to waits.
+//! Tests that the sandbox behaves like a real machine: which files survive a kill, which features
+//! the disk supports, and how clock faults affect timed waits.
 
 use serde_json::json;
 
@@ -60,7 +60,8 @@ fn a_synchronous_write_tears_and_fails_like_a_write_and_a_sync() {
     assert!(log(&squall).contains("Input/output error"), "{}", log(&squall));
 }
 
-/// A plan in which the clock jumps by so much for 2 s, with or without a disk of Squall's.
+/// Returns a plan edit that shifts n1's clock for 2 s. `with_disk` adds a power failure, so that
+/// the run uses Squall's disks.
 fn jump(offset_ms: i64, with_disk: bool) -> impl FnOnce(&mut serde_json::Value) {
     move |plan| {
         let clock = json!({"clock": {"target": {"node": "n1"}, "shape": {"jump": {"offset_ms": offset_ms}}}});
@@ -82,7 +83,7 @@ fn a_wait_until_a_time_of_the_moved_clock_lasts_as_long_as_asked() {
     describe(&squall, &format!("{STORE} waits=semaphore,condition,sleep"), "");
     for (offset_ms, with_disk) in [(3_600_000, false), (-3_600_000, false), (3_600_000, true)] {
         run_changed(&squall, CLOCK, 0, jump(offset_ms, with_disk));
-        // One wait may span the jump, and one its heal.
+        // One wait may span the jump, and another may span its healing.
         assert!(log(&squall).matches("a wait ended").count() <= 2, "{}", log(&squall));
     }
 }

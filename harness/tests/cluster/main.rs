@@ -1,5 +1,5 @@
-//! Whole runs: clusters of real processes, faults that are injected into them, and what is said of
-//! them. One program, so that runs of several topics go on side by side.
+//! End-to-end tests that inject faults into clusters of real processes and check the reports. They
+//! form a single test binary, so that tests of different modules run in parallel.
 
 #[path = "../common/mod.rs"]
 mod common;

@@ -1,4 +1,4 @@
-//! The programs of the manual, run as they are printed there.
+//! Runs the manual's example programs exactly as they are printed.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -12,7 +12,7 @@ use crate::common::{Squall, exit_code, installed, require_python, sandbox_or_ski
 const FEEDS: &str = include_str!("../../../docs/feeds.md");
 const CHECKING: &str = include_str!("../../../docs/checking.md");
 
-/// The Python programs of a page.
+/// Extracts the Python code blocks from a Markdown page.
 fn programs(page: &str) -> Vec<&str> {
     page.split("```python\n")
         .skip(1)
@@ -24,7 +24,7 @@ fn programs(page: &str) -> Vec<&str> {
 fn no_other_page_has_a_python_program_that_would_go_untested() {
     let docs = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs")).unwrap().flatten();
     let pages = docs.filter_map(|entry| fs::read_to_string(entry.path()).ok());
-    // Those of models.md are run by tests/commands/model_programs.rs.
+    // The programs in models.md are run by tests/commands/model_programs.rs.
     assert_eq!(pages.map(|page| programs(&page).len()).sum::<usize>(), 5);
 }
 

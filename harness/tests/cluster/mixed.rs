@@ -1,4 +1,4 @@
-//! Runs with several workloads: what is done with one workload can be done with them.
+//! Tests that commands which work on a single workload also work on runs with several.
 
 use std::fs;
 
@@ -20,7 +20,7 @@ fn the_usual_run_of_raft_is_proved_exported_and_judged_by_a_model() {
     says(&["check", "latest", "--model=cas-register", "--proof=proof"], 0, "8 workloads");
     says(&["check", "latest", "--verify=proof"], 0, "PROVED VALID  8 workloads");
 
-    // A proof that leaves out the sets proves nothing of the whole.
+    // A proof that omits the set workload must not verify.
     let proof = fs::read_to_string(squall.folder().join("proof")).expect("it was written");
     let emptied = proof.lines().map(|line| {
         let mut section: Value = serde_json::from_str(line).expect("a line is JSON");
@@ -33,7 +33,7 @@ fn the_usual_run_of_raft_is_proved_exported_and_judged_by_a_model() {
     fs::write(squall.folder().join("less"), emptied.collect::<String>()).expect("a file");
     assert_ne!(exit_code(&squall.run(&["check", "latest", "--verify=less"])), 0);
 
-    // Nor does one of a history whose header forgets a workload.
+    // A proof for a history whose header omits a workload must not verify either.
     let history = fs::read_to_string(squall.latest().join("history.jsonl")).expect("a history");
     let (header, lines) = history.split_once('\n').expect("it has a header");
     let mut header: Value = serde_json::from_str(header).expect("a header is JSON");
@@ -86,8 +86,8 @@ fn final_reads_leave_a_node_that_calls_itself_the_leader_and_refuses() {
     assert_eq!(exit_code(&said), 0, "{}", said.text());
 }
 
-/// Counts in its own folder, which outlives it. `FIRST` is what it says to the first addition, and
-/// `STEP` what each addition adds.
+/// A counter client whose state is in files that outlive it. `FIRST` is the outcome it reports for
+/// the first increment, and `STEP` is the amount it really adds.
 const COUNTER: &str = r#"
 import json, os, sys
 FIRST, STEP = sys.argv[1], int(sys.argv[2])

@@ -1,7 +1,7 @@
-//! Nodes with clocks of their own on Debian's stock kernel 6.1, which refuses what newer ones allow:
-//! in a virtual machine under software emulation, without a network.
+//! Tests clock faults on Debian's stock kernel 6.1, which rejects operations that newer kernels
+//! allow. The kernel runs in a software-emulated virtual machine without a network.
 //!
-//! `.ci/night` says how to get the kernel.
+//! `.ci/night` shows how to get the kernel.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -9,13 +9,13 @@ use std::process::Command;
 
 use crate::common::{installed, missing};
 
-/// The folder into which the kernel's package was unpacked.
+/// Environment variable that names the directory with the unpacked kernel package.
 const KERNEL: &str = "SQUALL_OLD_KERNEL";
 
-/// A switched-off machine ends the test; this ends one that hangs. Emulated, a start takes a minute.
+/// Timeout for a virtual machine that hangs instead of powering off. Booting takes about a minute.
 const LIMIT_S: &str = "900";
 
-/// The first process: it leaves the first file system, on which nothing can be mounted privately.
+/// The init script. It first moves off the initramfs, which does not support private mounts.
 const INIT: &str = "#!/bin/busybox sh
 /bin/busybox --install -s /bin
 if [ ! -e /moved ]; then
@@ -63,7 +63,7 @@ fn a_node_whose_clock_can_be_moved_starts_on_linux_6_1() {
     assert!(said.contains(r#""at":"start""#) && said.contains(r#""ok":true"#), "{said}");
 }
 
-/// The files of the machine: the program with its libraries, a shell, and one module.
+/// Fills `root` with Squall, its libraries, BusyBox, the `veth` module and the init script.
 fn fill(files: &Path, package: &Path) {
     for name in ["bin", "lib", "lib64", "new"] {
         std::fs::create_dir_all(files.join(name)).expect("a folder");
@@ -93,7 +93,7 @@ fn which(program: &str) -> PathBuf {
     found.into_iter().find(|file| file.is_file()).expect("it is installed")
 }
 
-/// The first file below a folder whose name begins so.
+/// Returns the first file below `dir` whose name starts with `prefix`.
 fn find(folder: &Path, name: &str) -> PathBuf {
     let mut open = vec![folder.to_owned()];
     while let Some(folder) = open.pop() {

@@ -1,5 +1,5 @@
-//! `--stop-on-violation`, end to end: it stops, it freezes, it lets a person in, and it changes no
-//! verdict.
+//! End-to-end tests of `--stop-on-violation`: it stops the run, freezes the nodes, lets the user
+//! enter them, and never changes the verdict.
 
 use std::fs;
 use std::io::Read;
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use crate::common::{Squall, exit_code, installed, sandbox_alone_or_skip, sandbox_or_skip};
 use nix::pty::openpty;
 
-/// A store that loses updates within a fraction of a second.
+/// Arguments for a run whose store loses updates within a fraction of a second.
 const BROKEN: [&str; 8] = [
     "run",
     "--versions",
@@ -23,7 +23,7 @@ const BROKEN: [&str; 8] = [
     "3",
 ];
 
-/// The nodes of such a run.
+/// The nodes of `LOST_UPDATE_RUN`.
 const NODES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 
 #[test]
@@ -62,7 +62,7 @@ fn stops_at_the_first_violation_and_leaves_what_a_person_needs() {
     assert_eq!(crate::common::host(), host);
 }
 
-/// From the completion that made the violation certain to the report of it.
+/// Returns the time from the completion that made the violation certain until its detection.
 fn seen_after_ms(history: &str) -> u64 {
     let line =
         history.lines().find(|line| line.contains(r#""f":"violation""#)).expect("it was seen");
@@ -71,8 +71,8 @@ fn seen_after_ms(history: &str) -> u64 {
     (time_ns(&event["time"]) - time_ns(&event["value"]["completed_ns"])) / 1_000_000
 }
 
-/// R22: a snapshot claims one entry more than it holds. A node that installs one breaks a rule on
-/// traces, mostly before any client can see it.
+/// Arguments for a run with bug R22: a snapshot claims one more entry than it holds. Installing it
+/// violates a trace rule, usually before any client can notice.
 const SNAPSHOTS: [&str; 11] = [
     "run",
     "raft",
@@ -91,7 +91,7 @@ const SNAPSHOTS: [&str; 11] = [
 #[ignore = "slow: runs a real cluster"]
 fn a_trace_rule_that_is_broken_stops_the_run_and_the_judge_confirms_it() {
     let Some(squall) = sandbox_or_skip() else { return };
-    // Registers, because the readers of sets often see this bug as soon as the traces do.
+    // Uses registers, because set reads often reveal this bug as early as the traces do.
     let more = ["--workload", "register", "--hold", "10m"];
     let run = squall.run(&[&SNAPSHOTS[..], &more].concat());
     assert_eq!(exit_code(&run), 1, "{}", run.text());
@@ -206,7 +206,7 @@ fn holds_the_nodes_for_a_person_at_a_terminal_who_can_enter_each_of_them() {
             .lines()
             .find_map(|line| line.trim().strip_prefix(&format!("{node}: ")))
             .unwrap_or_else(|| panic!("no way into {node}: {shown}"));
-        // What the node is called inside, and whether its own process is stopped.
+        // Prints the node's host name and process states from inside its namespaces.
         let inside = format!("{command} -c 'hostname; grep -h ^State: /proc/[0-9]*/status'");
         let said =
             Command::new("sh").args(["-c", &inside]).output().expect("a shell can be started");
@@ -236,14 +236,14 @@ fn the_hold_ends_by_itself() {
     assert!(text(&screen).contains("frozen for 1 s"), "{}", text(&screen));
 }
 
-/// Starts the program with a terminal as its stderr; what is shown there gathers in the text.
+/// Spawns Squall with a pseudo-terminal as stderr. The returned string collects its output.
 fn on_a_terminal(squall: &Squall, args: &[&str]) -> (Child, Arc<Mutex<String>>) {
     let terminal = openpty(None, None).expect("a terminal can be opened");
     let child = squall.spawn_on(args, Stdio::from(terminal.slave));
     let screen = Arc::<Mutex<String>>::default();
     let shown = Arc::clone(&screen);
     let master: OwnedFd = terminal.master;
-    // Ends when the program and all it started are gone.
+    // The thread ends when Squall and all its descendants have exited.
     std::thread::spawn(move || {
         let mut master = fs::File::from(master);
         let mut piece = [0; 4096];

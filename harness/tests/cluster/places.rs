@@ -1,4 +1,4 @@
-//! Commands and folders that pages and summaries name exist, also after a run was moved or removed.
+//! Tests that the paths in reports and summaries exist, even after runs were moved or removed.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -6,10 +6,10 @@ use std::path::Path;
 
 use crate::common::{Squall, exit_code, sandbox_or_skip};
 
-/// A setting that loses writes in nearly every run.
+/// Quorum options that lose writes in nearly every run.
 const WRONG: &str = "--r 1 --w 1 --no-write-back --time 4s";
 
-/// All texts below a folder that a person reads.
+/// Appends the contents of all human-readable files below `dir` to `found`.
 fn texts(folder: &Path, found: &mut Vec<String>) {
     for path in fs::read_dir(folder).expect("a folder").flatten().map(|entry| entry.path()) {
         let is_read = ["txt", "md", "html", "xml", "json"]
@@ -23,7 +23,7 @@ fn texts(folder: &Path, found: &mut Vec<String>) {
     }
 }
 
-/// Whatever is named below the folder `out`, in its texts and in what was said.
+/// Returns the paths below `out` that are mentioned in its files or in `stdout`.
 fn places(squall: &Squall, out: &str, said: String) -> BTreeSet<String> {
     let mut all = vec![said];
     texts(&squall.folder().join(out), &mut all);

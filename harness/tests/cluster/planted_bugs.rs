@@ -1,7 +1,7 @@
-//! A short visit to the zoo: bugs that every healthy harness finds at once, in real processes, and
-//! controls in which it finds nothing.
+//! Runs a small part of the zoo on real processes: planted bugs that a working harness finds
+//! quickly, and controls in which it must find nothing.
 //!
-//! The whole zoo takes half an hour (`squall zoo`). What is asserted is bounded in runs, never in
+//! The whole zoo (`squall zoo`) takes half an hour. Assertions bound the number of runs, never the
 //! time.
 
 use std::fs;
@@ -11,25 +11,25 @@ use crate::common::{
 };
 use serde_json::Value;
 
-/// One for each way to be found: by the clients, by the trace rules on votes, terms, logs,
+/// One bug per detection method: the clients' history, and the trace rules on votes, terms, logs,
 /// durability, snapshots and sessions.
 const BUGS: &str = "R02,R03,R08,R11,R20,R22,R27,R36";
 
-/// One for each way in which a log that is not synced loses what it held.
+/// One bug for each way in which an unsynced log can lose data.
 const DISK_BUGS: &str = "R37,R38,R39,Q21";
 
-/// Those of them that are looked for every time; all of them with `SQUALL_LONG=1`.
+/// The subset of bugs that is tested unless `SQUALL_LONG=1` is set.
 const FEW_BUGS: &str = "R02,R08,R37,Q21";
 
-/// The same where Squall's disks cannot be had.
+/// `FEW_BUGS` without those that need Squall's FUSE disks.
 const FEW_BUGS_WITHOUT_DISKS: &str = "R02,R08";
 
-/// Found in the first run each, on a loaded machine, but R39: in the first to the eighth, as the
-/// power must go while a log was just compacted. Four runs each leave room for a machine that is
-/// worse.
+/// Budget of runs: four per bug, as a margin for slower machines. On a loaded machine each bug is
+/// found in its first run, except R39. That takes up to eight, because the power must fail just
+/// after a log compaction.
 const RUNS_MAX: &str = "40";
 
-/// A visit finds each of these bugs and runs each control once, without a report.
+/// Runs the zoo and asserts that it finds all `bugs` and reports no false alarm on the controls.
 fn visit(squall: &Squall, bugs: &str) {
     let expected = bugs.split(',').count();
     let wanted = ["--until-found", "--budget", "1h", "--seed", "7", "--json"];
@@ -76,8 +76,8 @@ fn a_bug_of_another_store_or_of_none_is_a_usage_error() {
     }
 }
 
-/// Whether clients see a history that is not linearizable in a run of `secede`. The final reads of
-/// a split cluster can time out for minutes, so the run is cut short if it has shown that before.
+/// Returns whether a run with the `secede` fault has a non-linearizable history. The final reads of
+/// a split cluster can time out for minutes, so the run is killed if the violation shows earlier.
 fn clients_see_a_violation(squall: &Squall, bug: &str, seed: u32) -> bool {
     let words = format!(
         "run raft --bug {bug} --seed {seed} --time 8s --faults secede --fault-every 2s \
@@ -104,7 +104,7 @@ fn clients_see_a_violation(squall: &Squall, bug: &str, seed: u32) -> bool {
     findings.iter().any(|it| it["rule"] == "linearizability" && it["verdict"] == "invalid")
 }
 
-/// One counts the new members too early, and one keeps a change that was taken back.
+/// R31 counts new members too early, and R32 keeps a membership change that was rolled back.
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn clients_see_two_clusters_after_a_leader_was_to_secede() {

@@ -1,4 +1,4 @@
-//! Runs of `tests/data/quirky_store.py`, a store with one quirk for each test.
+//! Helpers for running `tests/data/quirky_store.py`, a store whose arguments select its quirks.
 
 use std::fs;
 
@@ -6,10 +6,10 @@ use serde_json::Value;
 
 use crate::common::{Said, Squall, exit_code, require_python};
 
-/// The command that starts the store; quirks follow.
+/// The command that starts the store. Append quirks as arguments.
 pub(crate) const STORE: &str = "exec python3 $FILES/store.py $IP";
 
-/// Writes `store.toml` with this `run` and these further fields.
+/// Writes the store and a `store.toml` with the command `run` and the additional `fields`.
 pub(crate) fn describe(squall: &Squall, run: &str, fields: &str) {
     require_python();
     fs::write(squall.folder().join("store.py"), include_str!("../data/quirky_store.py"))
@@ -25,18 +25,18 @@ pub(crate) fn call(squall: &Squall, verb: &str, options: &str) -> Said {
     squall.run(&words)
 }
 
-/// Runs the store, expects an exit code, and returns all that was printed as one line.
+/// Runs the store, asserts the exit code and returns the output joined into one line.
 pub(crate) fn run(squall: &Squall, options: &str, code: i32) -> String {
     expect(&call(squall, "run", &format!("--rate 200 {options}")), code)
 }
 
-/// Expects an exit code, and returns all that was printed as one line.
+/// Asserts the exit code and returns the output joined into one line.
 pub(crate) fn expect(said: &Said, code: i32) -> String {
     assert_eq!(exit_code(said), code, "{}", said.text());
     said.text().split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// Runs the plan of these options after changing it.
+/// Generates a plan from `options`, applies `change` and runs it like `run_store`.
 pub(crate) fn run_changed(
     squall: &Squall,
     options: &str,
@@ -50,7 +50,7 @@ pub(crate) fn run_changed(
     expect(&squall.run(&["run", "--plan", "plan.json"]), code)
 }
 
-/// `verdict.json` of the last run.
+/// Reads the latest run's `verdict.json`.
 pub(crate) fn verdict(squall: &Squall) -> Value {
     serde_json::from_slice(
         &fs::read(squall.latest().join("verdict.json")).expect("a file of the test"),
@@ -58,7 +58,7 @@ pub(crate) fn verdict(squall: &Squall) -> Value {
     .expect("a file of the test")
 }
 
-/// The log of n1 in the last run.
+/// Reads n1's log from the latest run.
 pub(crate) fn log(squall: &Squall) -> String {
     fs::read_to_string(squall.latest().join("nodes/n1/log.txt")).expect("a file of the test")
 }

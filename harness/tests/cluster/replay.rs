@@ -1,11 +1,11 @@
-//! A run is played again on the nodes that it struck, whatever role they play by then.
+//! Tests that a replay targets the same nodes as the original run, whatever their current roles.
 
 use std::fs;
 
 use crate::common::{Squall, exit_code, play, sandbox_or_skip, stage};
 use serde_json::{Value, json};
 
-/// The nodes that each of these faults came to.
+/// Returns the target nodes of each of the faults `ids`.
 fn hit(stages: &[Value], ids: std::ops::Range<u64>) -> Vec<Value> {
     ids.map(|id| stage(stages, id, "applied")["resolved"]["resolved"]["nodes"].clone()).collect()
 }
@@ -51,8 +51,7 @@ fn a_majority_is_killed_and_stopped_each_node_with_its_proof_and_the_same_ones_a
     assert_eq!(hit(&again, 0..3), hit(&first, 0..3));
 }
 
-/// At one moment no node both leads and follows: who is struck is what the plan says, not what is
-/// found.
+/// n2 cannot be leader and follower at once, so both targets must come from the plan's `struck`.
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn who_was_struck_is_struck_again_whoever_leads_by_then() {

@@ -1,5 +1,5 @@
-//! A violation is carried to another machine, made smaller, and traced to the revision that brought
-//! it.
+//! End-to-end tests of reproducing a violation: packing and replaying it, shrinking it, and
+//! bisecting to the revision that introduced it.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -11,7 +11,7 @@ use squall::plan::Plan;
 
 use crate::common::{Squall, exit_code, sandbox_or_skip};
 
-/// A run that breaks its promise, whatever the machine does; the name of its folder.
+/// Executes a run that `extra_args` make reliably invalid, and returns its directory's name.
 fn violation(squall: &Squall, words: &[&str]) -> String {
     let wrong = ["run", "quorum", "--time", "2s", "--faults", "none", "--seed", "7"];
     let run = squall.run(&[&wrong[..], words].concat());
@@ -48,7 +48,7 @@ fn a_violation_is_made_smaller_and_its_plan_can_be_run() {
     assert!(state["before"]["hits"].as_u64() >= Some(1), "{state}");
 }
 
-/// A store whose second revision lets each node count for itself.
+/// Creates a Git repository whose second commit switches the store to coordinator-local versions.
 fn repository(home: &Path) {
     let git = |words: &[&str]| {
         let name = ["-c", "user.name=a", "-c", "user.email=a@b.c"];

@@ -1,7 +1,6 @@
-//! The main job, end to end, as a user types it: real nodes, real faults, the verdict and the exit
-//! code.
+//! End-to-end tests of `squall run` with real nodes and faults, checking verdicts and exit codes.
 //!
-//! Runs share the machine's cores, so they take turns.
+//! The runs share the machine's CPUs, so only a few of them execute at a time.
 
 use std::fs;
 use std::time::Duration;

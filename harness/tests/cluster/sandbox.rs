@@ -1,13 +1,13 @@
-//! What a node sees of the world: its own folder, a clean environment, bare devices, no stray
-//! descriptor, no blocked signal.
+//! Tests the isolation of a node: a private directory, a clean environment, a minimal `/dev`, no
+//! leaked file descriptors and no blocked signals.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use crate::common::{exit_code, finish, sandbox_or_skip};
 
-/// Runs a stand-in for etcd that looks around and writes down what it sees, then ends: its log is
-/// what the test reads.
+/// Replaces etcd with a script that inspects its sandbox, then reads the findings in the node's
+/// log.
 #[test]
 fn a_node_is_shut_in() {
     let Some(squall) = sandbox_or_skip() else { return };
@@ -60,8 +60,8 @@ exec sleep 600
         "{log}"
     );
     assert!(begins("wrote ").is_empty(), "{log}");
-    // Its folder's neighbours are read-only, or, under /tmp, not there at all: what it writes
-    // beside stays in its own scratch space.
+    // The parent of the node's directory is read-only or, under /tmp, private scratch space, so the
+    // write must not reach the host.
     assert!(
         !squall.latest().join("nodes/squall-was-here").exists(),
         "it wrote beside its own folder"
@@ -94,7 +94,7 @@ exec sleep 600
     );
 }
 
-/// A wrapper needs the file beside it, and starts a program of another folder.
+/// The wrapper script reads a file next to it and starts a program in another directory.
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_program_below_tmp_is_shown_with_what_it_needs() {

@@ -1,18 +1,17 @@
-//! Nodes that were not there at first join a cluster that serves, by its own mechanism, and leave
-//! it again.
+//! Tests membership changes in which spare nodes join a running cluster, through the cluster's own
+//! reconfiguration protocol, and leave it again.
 
 use std::fs;
 
 use crate::common::{Squall, exit_code, final_readers, play, said, sandbox_or_skip, stage};
 use serde_json::{Value, json};
 
-/// Runs three members and two spare nodes with this schedule alone; returns the stages of its
-/// faults.
+/// Runs three members and two spare nodes with only `schedule`, and returns the fault stages.
 fn run_with(squall: &Squall, system: &str, schedule: &[Value]) -> Vec<Value> {
     play(squall, system, &["--spares", "2", "--time", "10s"], schedule)
 }
 
-/// The lines of a kind in a node's trace.
+/// Returns the events of the given kind in a node's trace.
 fn traced(squall: &Squall, node: &str, kind: &str) -> Vec<Value> {
     let trace = fs::read_to_string(squall.latest().join("nodes").join(node).join("trace.jsonl"))
         .unwrap_or_default();
@@ -20,7 +19,7 @@ fn traced(squall: &Squall, node: &str, kind: &str) -> Vec<Value> {
     lines.filter(|line| line["kind"] == kind).collect()
 }
 
-/// Whether a node ever saw these voters committed, alone.
+/// Returns whether `node` ever saw a committed, non-joint configuration of exactly `voters`.
 fn voted_together(squall: &Squall, node: &str, voters: &[&str]) -> bool {
     let is_committed =
         |config: &Value| config["stage"] == "committed" && config["voters_old"].is_null();
@@ -80,8 +79,8 @@ fn a_raft_cluster_grows_by_nodes_that_were_never_there_and_lets_them_go() {
     blame_who_joined(&squall);
 }
 
-/// A node that joined writes another entry to its log than the others have: the rules on traces say
-/// so.
+/// Alters a log entry in the trace of the spare node n4, and asserts that the trace checker reports
+/// a Log Matching violation.
 fn blame_who_joined(squall: &Squall) {
     let path = squall.latest().join("nodes/n4/trace.jsonl");
     let trace = fs::read_to_string(&path).expect("a trace");
@@ -161,7 +160,8 @@ fn a_plan_has_as_many_spare_nodes_as_its_schedule_can_use() {
     assert_eq!(spares(&["--faults", "grow", "--spares", "2", "--topology", "3x1"]), (json!(2), 5));
 }
 
-/// Two voters are left, and the spare one is down when it is to leave. Without it nobody can let it go.
+/// Two voters remain, and the spare is down when it is due to leave. Its removal cannot be
+/// committed without its own vote.
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_spare_node_that_still_votes_is_started_again_after_a_kill() {

@@ -1,5 +1,4 @@
-//! Runs of nodes in racks: what they are, what is lost with a rack or a spine, and where replicas
-//! are.
+//! Tests runs with rack topologies: their layout, rack and spine failures, and replica placement.
 
 #![allow(
     clippy::unwrap_used,
@@ -12,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::common::sandbox_or_skip;
 use serde_json::Value;
 
-/// What the history says of every fault: its kind, and what it was seen to come to.
+/// Returns the fault kind and the value of every nemesis event in `history` at the given stage.
 fn stages(history: &str, stage: &str) -> Vec<(String, Value)> {
     let lines = history.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     let faults =
@@ -89,7 +88,7 @@ fn replicas_are_in_distinct_racks_and_the_nodes_say_so() {
     ]);
     assert_eq!(said.status.code(), Some(0), "{}", said.text());
     let rack = |node: &str| node.trim_start_matches('n').parse::<u32>().unwrap().div_ceil(2);
-    // A node's trace says which keys it holds.
+    // Each node's trace shows which keys the node stores.
     let mut holders: BTreeMap<String, BTreeSet<u32>> = BTreeMap::new();
     for node in ["n1", "n2", "n3", "n4", "n5", "n6"] {
         let folder = squall.latest().join("nodes").join(node);
@@ -207,7 +206,7 @@ fn domains_are_as_far_apart_as_asked_and_a_slow_region_is_slower() {
         return crate::common::skip(&error.to_string());
     }
     let Some(squall) = sandbox_or_skip() else { return };
-    // Seconds between the faults: a rack that is down would hide the links of a late heal.
+    // Faults are seconds apart, because a rack that is down would hide the links of a late heal.
     let args = "run --topology 2x1x2 --latency zones=10ms --time 12s --seed 6 \
                 --faults region-slow,rack-down --fault-every 4s --fault-for 700ms";
     let said = squall.run(&args.split(' ').collect::<Vec<_>>());

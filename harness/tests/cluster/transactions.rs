@@ -1,5 +1,5 @@
-//! Workloads of transactions on real clusters: what clients saw is what one transaction after the
-//! other gives, and each planted bug of transactions shows the anomaly that it is named after.
+//! Tests transactional workloads on real clusters. The histories of correct stores must be
+//! serialisable, and each planted transaction bug must produce the anomaly it is named after.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -11,18 +11,18 @@ use crate::common::{
     Squall, exit_code, finish, installed, missing, require_python, sandbox_or_skip,
 };
 
-/// A committed transaction: its steps as `[f, key, value]`.
+/// The micro-operations of a committed transaction, each as `[f, key, value]`.
 type Steps = Vec<(String, String, Value)>;
 
-/// What a run left: its header, and its committed transactions.
+/// The history header and the committed transactions of a finished run.
 struct Left {
     header: Value,
     committed: Vec<Steps>,
-    /// Those that read everything at the end.
+    /// Transactions of the final phase, which read every key.
     last: Vec<Steps>,
 }
 
-/// Plays a run until its history is complete. What the judge says of it is not asked here.
+/// Runs a cluster until its history is complete, without waiting for the checker's verdict.
 fn record(squall: &Squall, system: &str, more: &[&str]) -> Left {
     let usual = ["run", system, "--seed", "7", "--time", "6s", "--rate", "400"];
     let mut run = squall.spawn(&[&usual[..], more].concat());
@@ -49,7 +49,7 @@ fn record(squall: &Squall, system: &str, more: &[&str]) -> Left {
     }
 }
 
-/// The value of each key that a transaction read before it changed the key itself.
+/// Returns the external reads of a transaction: values read before it wrote the key itself.
 fn first_reads(steps: &Steps) -> BTreeMap<&str, &Value> {
     let mut reads = BTreeMap::new();
     let mut known = BTreeSet::new();
@@ -66,14 +66,14 @@ fn changes(steps: &Steps) -> Vec<(&str, &Value)> {
     changes.map(|(_, key, value)| (key.as_str(), value)).collect()
 }
 
-/// Anomalies that no serial order of the transactions gives. Each rule stands by itself, and needs
-/// no order of the others.
+/// Returns the anomalies that rule out any serial order of the transactions. Each rule is
+/// independent and needs no ordering of the other transactions.
 fn anomalies(committed: &[Steps]) -> BTreeSet<&'static str> {
     let mut found = BTreeSet::new();
     let mut replaced: BTreeSet<(&str, String)> = BTreeSet::new();
     let mut skews: BTreeMap<String, &str> = BTreeMap::new();
     let mut longest: BTreeMap<&str, &[Value]> = BTreeMap::new();
-    // For each element, what the same transaction appended elsewhere.
+    // For each element, the writes that the same transaction made to other keys.
     let mut beside: BTreeMap<(&str, String), Vec<(&str, &Value)>> = BTreeMap::new();
     for steps in committed {
         let (reads, changes) = (first_reads(steps), changes(steps));
@@ -180,7 +180,7 @@ fn each_planted_bug_of_transactions_shows_its_anomaly() {
             record(&squall, "raft", &["--workload", workload, "--faults", "none", "--bug", bug]);
         let found = anomalies(&left.committed);
         assert!(found.contains(anomaly), "{bug}: {found:?} in {}", left.committed.len());
-        // What a transaction guards stays right.
+        // R41 allows write skew, but must still prevent lost updates.
         assert!(bug != "R41" || !found.contains("lost update"), "{found:?}");
     }
 }
@@ -214,7 +214,7 @@ fn postgres_runs_its_transactions_at_the_level_that_the_file_promises() {
     if !Path::new("/usr/lib/postgresql").is_dir() {
         return missing("postgresql");
     }
-    // What is not serializable shows it within seconds; what is never does.
+    // The weaker levels show their anomaly within seconds; `ser` must never show any.
     for (promise, workload, anomaly) in [
         ("ser", "write-skew", None),
         ("si", "write-skew", Some("write skew")),

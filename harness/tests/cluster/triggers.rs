@@ -1,5 +1,5 @@
-//! Faults that wait for an event strike at that very event: the node is kept there, which its own
-//! trace shows.
+//! Tests faults that are triggered by an event. The node is held at that event while the fault is
+//! injected, as its own trace confirms.
 
 use std::fs;
 
@@ -8,12 +8,12 @@ use crate::common::{
 };
 use serde_json::{Value, json};
 
-/// Runs a cluster with this schedule alone and returns the stages of its faults.
+/// Runs a cluster with only `schedule`, and returns the fault stages.
 fn run_with(squall: &Squall, system: &str, schedule: &[Value]) -> Vec<Value> {
     play(squall, system, &["--time", "9s"], schedule)
 }
 
-/// The lines of a node's life before its `nth` restart.
+/// Returns the trace events of one incarnation of a node.
 fn life(squall: &Squall, node: &str, incarnation: u64) -> Vec<Value> {
     let folder = squall.latest().join("nodes").join(node);
     let trace = fs::read_to_string(folder.join("trace.jsonl")).expect("a trace");
@@ -64,8 +64,8 @@ fn a_leader_that_is_to_leave_at_an_append_is_not_kept_there() {
     }
 }
 
-/// What was applied at an fsync of the leader that its disk held, by a fault of each kind, one run
-/// for all of them.
+/// Injects a kill, a pause and a power failure in one run, each while the leader's disk holds an
+/// fsync. Returns the `applied` stage of each fault.
 fn strike_at_fsyncs(squall: &Squall, system: &str) -> Vec<Value> {
     let at_an_fsync = |id: u64, at_ms: u64, fault: Value| {
         json!({
@@ -124,8 +124,8 @@ fn the_disk_of_etcd_holds_the_fsync_at_which_a_fault_strikes() {
     }
 }
 
-/// The stages of a run of `system` in which the leader is killed at a packet of its own, and then
-/// cut off at another one.
+/// Kills the leader at one of its outgoing packets, later isolates the leader at another, and
+/// returns the fault stages.
 fn strike_at_packets(squall: &Squall, system: &str, to: &str) -> Vec<Value> {
     let at_a_packet = |id: u64, at_ms: u64, fault: Value| {
         json!({
@@ -362,7 +362,8 @@ fn a_count_of_operations_is_waited_for_as_well_as_can_be() {
     );
 }
 
-/// A single node never campaigns again. Among three, a stall of the machine would start an election.
+/// Uses one node, which never stands for election again. With three, a stall of the machine could
+/// start an election.
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_fault_that_waits_for_its_role_keeps_no_other_one_waiting_nor_is_that_cut_short() {

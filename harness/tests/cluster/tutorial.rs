@@ -1,4 +1,4 @@
-//! The commands of the tutorial, run as they are printed there.
+//! Runs the commands of `docs/tutorial.md` exactly as they are printed there.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -47,7 +47,7 @@ fn shell(command: &str, directory: &mut PathBuf, squall: &Squall) -> Said {
     Said { status: output.status, stdout, stderr: String::new() }
 }
 
-/// The start of a line, up to the first part that differs between runs.
+/// Returns the start of a line, up to the first part that may differ between runs.
 fn fixed_start(line: &str) -> &str {
     line.split(|c: char| c.is_ascii_digit() || c == '`').next().unwrap_or_default().trim_end()
 }

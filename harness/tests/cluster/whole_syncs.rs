@@ -1,5 +1,5 @@
-//! Stores that make their data durable by `sync` or `syncfs`, which a FUSE file system never hears
-//! of.
+//! Tests stores that make their data durable with `sync` or `syncfs`, which the kernel does not
+//! pass on to a FUSE file system.
 
 use std::fs;
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::common::{Said, disks_or_skip, exit_code, require_python};
 
-/// One node that keeps its data in mapped memory, so that only a write-back brings them to the disk.
+/// A single-node store that keeps its data in a memory mapping, so only write-back persists it.
 const STORE: &str = r#"
 import ctypes, http.server, json, mmap, os, sys, threading
 
@@ -56,7 +56,7 @@ http.server.ThreadingHTTPServer.request_queue_size = 128
 http.server.ThreadingHTTPServer((sys.argv[1], 8080), Store).serve_forever()
 "#;
 
-/// Runs the store through power failures.
+/// Runs the store under power failures. In mode `elsewhere` it syncs another file system.
 fn run(how: &str) -> Option<Said> {
     let squall = disks_or_skip()?;
     require_python();

@@ -1,5 +1,5 @@
-//! A database that only a cluster file knows: started, driven through faults, judged; and clients that
-//! do not tell the truth about it.
+//! Tests databases that are defined only by a cluster file, from start-up through faults to the
+//! verdict, and client programs that misreport their results.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +10,8 @@ use crate::common::{
     LINES, Squall, exit_code, installed, open_fuse, play, require_python, sandbox_or_skip, skip,
 };
 
-/// The program, in a folder with the files of a template.
+/// Returns a fixture whose directory holds the files of a `squall init` template, or `None` if the
+/// test must be skipped.
 fn begin(template: &[&str]) -> Option<Squall> {
     require_python();
     let squall = sandbox_or_skip()?;
@@ -54,7 +55,7 @@ fn a_store_that_talks_to_its_peers_first_and_looks_up_names_is_waited_for() {
     assert_eq!(exit_code(&run), 0, "{}", run.text());
 }
 
-/// Makes a client that is wrong out of the right one.
+/// Introduces a bug into `client.py` by replacing `from` with `to`.
 fn spoil(folder: &Path, from: &str, to: &str) {
     let path = folder.join("client.py");
     let text = fs::read_to_string(&path).expect("a client");
@@ -89,7 +90,7 @@ fn a_mistake_in_the_file_or_the_client_is_named_at_once() {
     assert!(talks.stdout.contains("write logs to standard error"), "{}", talks.text());
 }
 
-/// Queues and locks in the memory of each node. So a lock is held twice where two nodes are asked.
+/// A server that keeps queues and locks in local memory, so two nodes can grant the same lock.
 const SERVICE: &str = r#"
 import collections, lines
 queues, locks = collections.defaultdict(list), {}
@@ -151,7 +152,7 @@ fn queues_and_locks_are_judged_by_what_the_cluster_file_promises() {
     assert_eq!(exit_code(&http), 254, "{}", http.text());
 }
 
-/// Registers at n1. All other nodes send their clients there.
+/// A register server on n1. All other nodes redirect their clients to n1.
 const REDIRECTS: &str = r#"
 import http.server, os
 held, leads = {}, os.uname().nodename == "n1"
@@ -192,7 +193,7 @@ fn clients_go_where_nodes_send_them() {
     assert!(n("ok") > 100 && n("fail") * 10 < n("ok"), "{}", run.text());
 }
 
-/// Knows nothing but lists, and ends at any other line.
+/// A client that supports only list transactions and exits on any other request.
 const LISTS_ONLY: &str = r#"
 import json, sys
 lists = {}
@@ -221,7 +222,7 @@ fn a_client_that_does_transactions_only_is_told_which_workload_it_is_for() {
     assert!(run.stdout.contains("workload: `--workload list-append`"), "{}", run.text());
 }
 
-/// What a coordinator leaves undecided stays locked until it is back, and nothing is half done.
+/// An in-doubt transaction keeps its locks until its coordinator returns, and stays atomic.
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn transactions_over_several_nodes_are_whole_while_coordinators_are_killed() {
@@ -232,7 +233,8 @@ fn transactions_over_several_nodes_are_whole_while_coordinators_are_killed() {
     assert!(run.stdout.contains("the bank kept a constant total"), "{}", run.text());
 }
 
-/// Who goes on after a failed fsync leaves a hole in the log, and cannot start after a power failure.
+/// A store that continues after a failed fsync leaves a hole in its log, and cannot restart after a
+/// power failure.
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn the_stores_of_templates_end_at_a_failed_fsync_and_start_again() {
@@ -253,7 +255,7 @@ fn the_stores_of_templates_end_at_a_failed_fsync_and_start_again() {
     }
 }
 
-/// A register in the memory of the only node, behind mutual TLS.
+/// A single-node register server behind mutual TLS.
 const SEALED: &str = r#"
 import json, lines, os, ssl
 tls, held = os.environ["TLS"], {}

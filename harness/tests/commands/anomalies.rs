@@ -1,5 +1,5 @@
-//! Anomalies of real databases, and the same under a setting that prevents them, as Squall recorded
-//! them: the operations of one key each.
+//! Checks histories that Squall recorded from real databases: anomalies, and control runs with a
+//! setting that prevents them. Each history holds the operations of one key.
 
 use std::fs;
 

@@ -1,5 +1,5 @@
-//! The client programs that `squall init` writes, before servers that answer as the real ones do at bad
-//! moments.
+//! Tests the client programs that `squall init` writes against mock servers, which respond as the
+//! real ones do during failures.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -13,12 +13,12 @@ use serde_json::{Value, json};
 
 use crate::common::require_python;
 
-/// Where a program of `squall init` lies.
+/// Returns the path of a client program among the `squall init` templates.
 fn program(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("src/systems/templates").join(name)
 }
 
-/// What a client program answers to one operation. `path` comes before the usual `PATH`.
+/// Returns a client program's response to one operation. `path` is prepended to `PATH`.
 fn answer(program_and_arguments: &[&str], operation: &Value, path: &Path) -> Value {
     let (name, arguments) = program_and_arguments.split_first().expect("a program");
     let usual = std::env::var("PATH").unwrap_or_default();
@@ -36,7 +36,8 @@ fn answer(program_and_arguments: &[&str], operation: &Value, path: &Path) -> Val
     serde_json::from_slice(&output.stdout).expect("one line of JSON")
 }
 
-/// Serves one connection at the port of a database, on a loopback address of its own.
+/// Serves one connection on a background thread. Each test uses its own loopback address, because
+/// the clients connect to the database's standard port.
 fn serve(
     address: &'static str,
     speak: impl FnOnce(BufReader<TcpStream>, TcpStream) + Send + 'static,
@@ -56,7 +57,7 @@ fn operation(f: &str, node: &str) -> Value {
 fn a_redis_master_that_became_a_replica_leaves_a_change_unknown() {
     require_python();
     serve("127.71.0.1:6379", |mut asked, mut answers| {
-        // Each command ends with its last word: `7`, then the 500 ms of WAIT.
+        // Each command is recognised by its last argument: the value `7`, then WAIT's 500 ms.
         for (last, reply) in
             [("7", "+OK\r\n"), ("500", "-ERR WAIT cannot be used with replica instances\r\n")]
         {
@@ -72,7 +73,7 @@ fn a_redis_master_that_became_a_replica_leaves_a_change_unknown() {
     assert!(said["unknown"].as_str().is_some_and(|why| why.contains("WAIT cannot")), "{said}");
 }
 
-/// What the client of NATS says to a read that JetStream answers with this code.
+/// Returns the NATS client's response to a read that JetStream fails with error `code`.
 fn nats_read(address: &'static str, code: u32) -> Value {
     serve(address, move |mut asked, mut answers| {
         let mut line = String::new();
@@ -108,8 +109,8 @@ fn a_nats_server_that_does_not_know_its_stream_yet_has_not_lost_the_data() {
     assert_eq!(empty, json!({ "ok": null }), "no message was ever written there");
 }
 
-/// Stands for `psql` at a standby that takes over just after it has refused the first statement that it
-/// refuses. Then it does what is asked outside of a transaction, and says so in a file.
+/// A mock `psql` for a standby that is promoted just after it first rejects a statement. It then
+/// executes statements outside a transaction, and logs each insert to a file.
 const PSQL: &str = r#"#!/usr/bin/env python3
 import re, sys
 in_block, aborted, refused = False, False, False

@@ -1,5 +1,5 @@
-//! The pages under `docs/` name what the program has: every fault, profile, system and workload,
-//! and nothing else. Their links lead to files.
+//! Checks that the pages under `docs/` list exactly the faults, profiles, systems and workloads
+//! that the program has, and that their links point to existing files.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -20,7 +20,7 @@ fn is_name(word: &str) -> bool {
         && word.chars().all(|c| c.is_ascii_lowercase() || c == '-')
 }
 
-/// The names that `squall list` prints: lines that begin at the margin begin with one.
+/// Returns the names that `squall list` prints, each the first word of an unindented line.
 fn listed(what: &str) -> BTreeSet<String> {
     let squall = Squall::new();
     let list = squall.run(&["list", what]);
@@ -35,7 +35,7 @@ fn listed(what: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// The names between backticks that stand alone in the first column of a table.
+/// Returns the backticked names that stand alone in the first column of a Markdown table.
 fn tabled(text: &str) -> BTreeSet<String> {
     text.lines()
         .filter_map(|line| line.strip_prefix("| `")?.split_once("` |"))
@@ -69,7 +69,7 @@ fn the_page_on_clients_has_every_workload() {
     compare("workloads", "docs/clients.md");
 }
 
-/// Targets of links to files, without the heading that they name.
+/// Returns the targets of Markdown links to local files, without their `#` fragments.
 fn links(text: &str) -> Vec<&str> {
     let targets = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
     targets

@@ -1,5 +1,5 @@
-//! Change feeds in saved files: between the lines of a history, and in reports of etcd's robustness
-//! tests.
+//! Tests the checking of change feeds in saved files: feed events within a history, and watches in
+//! the reports of etcd's robustness tests.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::common::{Said, Squall, exit_code};
 
-/// An operation as etcd's tests save it: `key` = `value`, which got this revision.
+/// Returns a put of `key` = `value` at `revision`, in the format of etcd's robustness tests.
 fn put(client: u64, key: &str, value: &str, revision: u64) -> Value {
     let step = json!({
         "Type": "put-operation",
@@ -39,7 +39,7 @@ fn event(key: &str, value: &str, revision: u64) -> Value {
     })
 }
 
-/// A watch on everything, of which each event came in a message of its own.
+/// Returns a watch on all keys that received each event in a separate response.
 fn watch(events: &[Value]) -> Value {
     let responses: Vec<Value> = events
         .iter()
@@ -56,7 +56,8 @@ fn watch(events: &[Value]) -> Value {
     })
 }
 
-/// Judges a report with a client that writes and one that watches. Go indents what it saves.
+/// Runs `squall check` on a report with one writing and one watching client. The JSON is indented,
+/// as etcd's tests save it.
 fn judged(squall: &Squall, watch: &Value) -> Said {
     let report = squall.folder().join("report");
     let client = |number: u32| report.join(format!("client-{number}"));
@@ -115,7 +116,7 @@ fn feeds_survive_the_binary_form_of_a_history() {
     }
 }
 
-/// A write and a read of it, after this header.
+/// Returns a history with the given header, one write and a read of that write.
 fn write_and_read(header: &str) -> String {
     format!(
         r#"{header}

@@ -1,5 +1,5 @@
-//! Histories of other recorders from the command line: what is asked can be pasted, and works for
-//! every command that reads a history.
+//! Tests `--fields` on histories from other tools. The suggested option can be pasted as it is, and
+//! works for every command that reads a history.
 
 use std::fs;
 
@@ -11,7 +11,7 @@ const QUEUE: &str = r#"{"my_clock":1,"type":"INVOKE","client":"a","op":"push","v
 {"my_clock":4,"type":"OK","client":"b","op":"pop","value":1}
 "#;
 
-/// The option that an answer asks for.
+/// Extracts the `--fields` value that an error message suggests.
 fn asked(text: &str) -> String {
     let (_, option) = text.split_once("type `--fields ").unwrap_or_else(|| panic!("{text}"));
     option.split('`').next().expect("a text has a part").to_owned()
@@ -33,7 +33,7 @@ fn what_is_asked_can_be_pasted_until_the_file_is_read() {
     assert_eq!(all, "time=my_clock,dequeue=pop,enqueue=push");
     let checked = squall.run(&["check", path, "--fields", &all]);
     assert_eq!(exit_code(&checked), 0, "{}", checked.text());
-    // Or behind what was typed before.
+    // The suggestion also works when it is appended to the earlier option.
     let checked = squall.run(&["check", path, "--fields", &clock, "--fields", &all]);
     assert_eq!(exit_code(&checked), 0, "{}", checked.text());
     let exported = squall.run(&["export", path, "--fields", &all]);

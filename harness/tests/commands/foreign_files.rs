@@ -1,5 +1,5 @@
-//! Small files in the styles of other recorders, each with its right answer. Where Squall asks a
-//! question, the first option that it proposes must lead to that answer.
+//! Checks small histories in the formats of other tools against their expected verdicts. Where
+//! Squall needs more information, the first option it suggests must lead to that verdict.
 
 use std::path::Path;
 
@@ -68,7 +68,7 @@ fn check(squall: &Squall, line: &str) -> Said {
     squall.run(&start.into_iter().chain(words).collect::<Vec<_>>())
 }
 
-/// The options that an unknown verdict names, in their order.
+/// Returns the options that an unknown verdict suggests, in order.
 fn hints(said: &Said) -> Vec<String> {
     let verdict = said.stdout.split_once("UNKNOWN").map_or("", |(_, verdict)| verdict);
     let quoted = verdict.split('`').skip(1).step_by(2).filter(|text| text.starts_with("--"));
@@ -136,7 +136,7 @@ fn neither_an_export_nor_a_proof_drops_an_expiry() {
     let [expiring, plain] =
         ["key-runs-out.jsonl", "put-with-expected-both-win.jsonl"].map(|name| data.join(name));
     let (expiring, plain) = (expiring.to_str().unwrap(), plain.to_str().unwrap());
-    // A condition on the value is a compare-and-set, which a proof can hold.
+    // A condition on the value is a compare-and-set, which a proof can represent.
     assert_eq!(exit_code(&squall.run(&["check", plain, "--proof", "proof.jsonl"])), INVALID);
     assert_eq!(exit_code(&squall.run(&["check", plain, "--verify", "proof.jsonl"])), INVALID);
     for arguments in [&["export", expiring][..], &["check", expiring, "--proof", "other.jsonl"]] {

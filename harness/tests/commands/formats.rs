@@ -1,5 +1,5 @@
-//! Anybody's history from the command line: judged by content, said on stderr, exported and judged
-//! alike.
+//! Tests history formats on the command line. The format is detected from the content and reported
+//! on stderr, and an exported history gets the same verdict as the original.
 
 use std::fs;
 
@@ -82,7 +82,7 @@ fn what_is_judged_is_not_overwritten_and_what_edn_cannot_say_is_not_exported() {
     assert!(exported.stderr.contains("--format sqh"), "{}", exported.text());
 }
 
-/// What the two said must be the same but for the name of the file.
+/// Asserts that `squall check` prints the same for both files, apart from the file name.
 fn check_same(squall: &Squall, one: &str, other: &str) {
     let [one_said, other_said] = [one, other].map(|path| squall.run(&["check", path, "--numbers"]));
     assert_eq!(
@@ -96,7 +96,7 @@ fn check_same(squall: &Squall, one: &str, other: &str) {
     assert_eq!(untimed(&one_said.stderr), untimed(&other_said.stderr).replace(other, one));
 }
 
-/// Without what differs from one time to the next.
+/// Removes the line with the elapsed time, which differs between invocations.
 fn untimed(text: &str) -> String {
     let lines = text.lines().filter(|line| !line.starts_with("checked in "));
     lines.fold(String::new(), |text, line| text + line + "\n")
@@ -131,7 +131,7 @@ fn a_run_is_judged_by_its_lines_whatever_stands_beside_them() {
     let bytes = squall.run_for_bytes(&["export", path, "--format", "sqh"]);
     fs::write(folder.join("history.sqh"), &bytes).unwrap();
     assert_eq!(exit_code(&squall.run(&["check", path])), 1);
-    // Somebody mends the lines: what was lost is seen.
+    // Edit the JSON lines so that the read observes the lost write.
     let mended = LOST.replace(
         r#""f":"read","key":"k","value":null,"node":"n2"}
 {"index":5"#,
@@ -146,7 +146,7 @@ fn a_run_is_judged_by_its_lines_whatever_stands_beside_them() {
         assert_ne!(exit_code(&checked), 1, "{}", checked.text());
         assert_ne!(exit_code(&checked), 254, "{}", checked.text());
     }
-    // Named itself, a damaged one is refused.
+    // A damaged binary history is refused when it is named directly.
     fs::write(folder.join("history.sqh"), &bytes[..bytes.len() / 2]).unwrap();
     let refused = squall.run(&["check", folder.join("history.sqh").to_str().unwrap()]);
     assert_eq!(exit_code(&refused), 254, "{}", refused.text());
@@ -157,7 +157,7 @@ fn a_run_is_judged_by_its_lines_whatever_stands_beside_them() {
     );
 }
 
-/// EDN of operations `(process, type, function, value)`, one per line.
+/// Formats `(process, type, function, value)` rows as EDN, one operation per line.
 fn edn(rows: &[(u64, &str, &str, &str)]) -> String {
     rows.iter()
         .map(|(process, kind, f, value)| {
@@ -180,7 +180,7 @@ fn jepsens_workloads_are_judged_by_their_models_and_the_guess_is_printed() {
         }
         assert!(checked.stdout.contains(sentence), "{name}: {}", checked.text());
     };
-    // Of transactions nobody knows what the store promises, unless a model asks for the most.
+    // The isolation level is unknown unless `--model kv` or `--level` requires the strictest.
     let isolation = |name: &str, text: String, code: i32, sentence: &str| {
         let file = squall.folder().join(format!("{name}.edn"));
         fs::write(&file, text).unwrap();
@@ -307,7 +307,7 @@ fn a_number_and_its_text_may_be_one_value_for_every_kind_of_object() {
         assert_eq!(exit_code(&checked), 2, "{one:?} {}", checked.text());
         assert!(checked.stdout.contains("--values exact"), "{one:?} {}", checked.text());
     }
-    // A store that returns the same text as text tells the two apart.
+    // If the store also returns the string "7" as a string, it distinguishes it from the number.
     let text = r#"{"process":1,"type":"invoke","f":"read","value":null,"time":50}
 {"process":1,"type":"ok","f":"read","value":"7","time":60}
 "#;

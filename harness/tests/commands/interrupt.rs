@@ -1,4 +1,4 @@
-//! ctrl-C while `squall check` judges: what is known by then is printed.
+//! Tests that Ctrl-C during `squall check` prints the results known so far.
 
 use std::fmt::Write;
 use std::fs;
@@ -6,8 +6,9 @@ use std::process::Child;
 
 use crate::common::{Said, Squall, exit_code};
 
-/// Thirty additions at once and a read of what no sum of them is: every set of them is tried, which
-/// takes longer than any test. The amounts are too large for a table of all sums.
+/// Returns a counter history with thirty concurrent additions and a read that no subset of them
+/// sums to. Trying every subset takes longer than any test, and the amounts are too large for a
+/// table of all sums.
 fn hard(key: &str) -> String {
     let mut events: Vec<(u64, String)> = Vec::new();
     let mut push = |process: u64, f: &str, times: [u64; 2], values: [&str; 2]| {
@@ -30,7 +31,7 @@ fn hard(key: &str) -> String {
     })
 }
 
-/// Seconds of work that a process has done; nothing if it has ended.
+/// Returns the user CPU time of a process, or `None` if its `/proc` entry is gone.
 fn worked(child: &Child) -> Option<f64> {
     let stat = fs::read_to_string(format!("/proc/{}/stat", child.id())).ok()?;
     let ticks: f64 = stat.rsplit(')').next()?.split_whitespace().nth(11)?.parse().ok()?;

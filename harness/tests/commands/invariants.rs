@@ -1,5 +1,5 @@
-//! `squall check` on the models whose objects need no order, as a shell sees it: exit codes,
-//! sentences, witnesses, and what cannot be had.
+//! Tests `squall check` on models that are checked by invariants instead of a linearisation: exit
+//! codes, messages, witnesses and unsupported options.
 
 use std::fs;
 use std::path::PathBuf;
@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use crate::common::{Said, Squall, exit_code};
 use serde_json::{Value, json};
 
-/// `(function, argument, seen)`: operations one after the other, a millisecond each.
+/// An operation as `(function, argument, result)`. Rows run sequentially, 1 ms each.
 type Row = (&'static str, Value, Value);
 
-/// A model, what keeps it, what breaks it, and what is said of that.
+/// Returns each model with a valid history, an invalid one and the expected violation message.
 fn cases() -> Vec<(&'static str, Vec<Row>, Vec<Row>, &'static str)> {
     let null = || Value::Null;
     let enqueue = |value: u32| ("enqueue", json!(value), json!(value));

@@ -1,4 +1,5 @@
-//! Commands that start no cluster: what they print, what they refuse, and what the pages say of them.
+//! Tests the commands that start no cluster: their output, their usage errors and their
+//! documentation.
 
 #[path = "../common/mod.rs"]
 mod common;

@@ -1,4 +1,4 @@
-//! A machine with too little memory: the program says what to do, and no signal ends it.
+//! Tests that running out of memory ends with an error message and a hint, not with a signal.
 
 use std::fmt::Write;
 use std::fs;
@@ -7,7 +7,7 @@ use std::process::Output;
 
 use crate::common::Squall;
 
-/// Runs the program with so much address space.
+/// Runs `squall` with its address space limited to `kib` KiB.
 fn within(squall: &Squall, kib: u64, args: &[&str]) -> Output {
     let script = format!("ulimit -v {kib}; exec \"$0\" \"$@\"");
     let words = [&["-c", &script, env!("CARGO_BIN_EXE_squall")], args].concat();
@@ -30,7 +30,7 @@ fn a_history_that_does_not_fit_ends_with_a_sentence() {
         }
     }
     fs::write(&file, lines).unwrap();
-    // What the program takes to start is its own.
+    // Find the smallest limit at which the program starts, as a baseline.
     let steps = (1..).map(|step| step * 16 * 1024);
     let least =
         steps.take(100).find(|&kib| within(&squall, kib, &["list", "faults"]).status.success());

@@ -1,4 +1,4 @@
-//! `squall check --model-program`: the examples of the manual, and programs that misbehave.
+//! Tests `squall check --model-program` with the manual's examples and with faulty programs.
 
 use std::fs;
 use std::path::Path;
@@ -35,7 +35,7 @@ const REFUSED_CAS: &str = r#"{"time":1,"type":"invoke","process":0,"f":"write","
 {"time":4,"type":"fail","process":0,"f":"cas","key":"k","value":[1,2],"error":{"kind":"mismatch"}}
 "#;
 
-/// A model in the shell, which answers each `step` by this command.
+/// Returns a model program in shell that answers each `step` request with the given command.
 fn shell_model(step: &str) -> String {
     format!(
         r#"while read -r line; do case $line in

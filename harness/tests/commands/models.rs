@@ -1,4 +1,4 @@
-//! `squall check` on queues, sets, counters, locks, stores and registers as a shell sees it: exit
+//! Tests `squall check` on queues, sets, counters, locks, key-value stores and registers: exit
 //! codes, witnesses, budgets and proofs.
 
 use std::fs;
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::common::{Said, Squall, exit_code};
 use serde_json::{Value, json};
 
-/// `(process, function, argument, invoked, returned, seen)`, times in milliseconds.
+/// An operation as `(process, function, argument, invoked_ms, completed_ms, result)`.
 type Row = (u64, &'static str, Value, u64, u64, Value);
 
 fn lines(key: Option<&str>, rows: &[Row]) -> String {
@@ -27,7 +27,7 @@ fn lines(key: Option<&str>, rows: &[Row]) -> String {
     events.into_iter().map(|(.., line)| line + "\n").collect()
 }
 
-/// A model, a history of it that is right and one that is wrong, and what is said of that.
+/// Returns each model with a valid history, an invalid one and the expected violation message.
 fn cases() -> Vec<(&'static str, String, String, &'static str)> {
     let null = || Value::Null;
     let case = |model, good: &[Row], bad: &[Row], said| {
@@ -141,12 +141,11 @@ fn every_model_judges_by_flag_and_by_guess() {
             &["INVALID", sentence, "minimal counterexample"],
         );
         if model == "kv" {
-            // Which level transactions have is a promise, too.
+            // Without a declared isolation level, the verdict on transactions is unknown.
             checker.ends(&bad, &[], 2, &["read skew", "--level"]);
             continue;
         }
-        // Of a queue that was only guessed nobody knows whether it promises an order, and of a lock
-        // whether it runs out.
+        // An inferred queue may not guarantee FIFO order, and an inferred lock may expire.
         let code = if matches!(model, "queue" | "mutex") { 2 } else { 1 };
         let guessed = checker.ends(&bad, &[], code, &[sentence]);
         assert!(
@@ -212,7 +211,7 @@ fn a_witness_reproduces_the_verdict_alone_and_the_verdict_file_says_how() {
         } else {
             "is not linearizable"
         }));
-        // Once more: the same bytes.
+        // A second check must write identical files.
         let files = [
             "verdict.json",
             "report.txt",
@@ -251,8 +250,8 @@ fn what_no_model_knows_is_unknown_with_its_line() {
     checker.ends(&odd, &[], 2, &["UNKNOWN", "`frobnicate` on line 1"]);
 }
 
-/// A transaction that no order of many concurrent ones explains, which a search finds out late; and
-/// keys beside it.
+/// Returns a history with an expensive search: a read that no order of 26 concurrent transactions
+/// explains. An unrelated key is valid.
 fn hard() -> String {
     let both = |value: u64| json!([["w", "x", value], ["w", "y", value]]);
     let mut rows: Vec<Row> = (0..26).map(|n| (n, "txn", both(n), 0, 100, both(n))).collect();

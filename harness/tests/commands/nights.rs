@@ -1,4 +1,5 @@
-//! Many nights: `squall report` follows their failures, whatever release wrote them.
+//! Tests that `squall report` tracks failures across fuzzing campaigns, including campaigns that
+//! older releases wrote.
 
 use std::fs;
 use std::path::Path;
@@ -7,13 +8,14 @@ use serde_json::{Value, json};
 
 use crate::common::{Squall, exit_code};
 
-/// Largest page, in bytes.
+/// Size limit of the generated HTML page.
 const PAGE_BYTES_MAX: u64 = 400_000;
 
-/// Runs of a night; more hits than that many nights of one in ten cannot hide.
+/// Enough runs that several clean campaigns rule out a failure that occurred in one run of ten.
 const RUNS: u64 = 60;
 
-/// A night as releases before 0.2 wrote it: without a time, and failures known by their words alone.
+/// Writes a campaign in the format of releases before 0.2, which has no timestamp and identifies
+/// failures only by their message.
 fn night(root: &Path, number: u64, hits: u64, words: &str) {
     let folder = root.join(format!("night-{number}"));
     fs::create_dir_all(&folder).expect("a folder");

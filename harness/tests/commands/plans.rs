@@ -1,5 +1,5 @@
-//! Plans and topologies as people have them: as editors save them, as the documents show them, and
-//! as long as a day.
+//! Tests the loading of realistic plans and topologies: files as editors save them, the examples in
+//! the documentation, and 24-hour schedules.
 
 use std::fs;
 
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 const README: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../README.md");
 const PAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
 
-/// What a person would write first.
+/// A minimal hand-written plan.
 const SHORT: &str = r#"squall_plan = 1
 seed = 7
 
@@ -22,7 +22,8 @@ for_ms = 1000
 fault = { kill = { target = "majority" } }
 "#;
 
-/// Hands a plan over without a run, as its folder cannot be made. A plan that is refused is named.
+/// Loads a plan without running it, by passing an output directory that cannot be created. Returns
+/// stderr as the error if the plan itself is rejected.
 fn open_plan(squall: &Squall, name: &str, bytes: &[u8]) -> Result<(), String> {
     fs::write(squall.folder().join(name), bytes).expect("the plan can be saved");
     let said = squall.run(&["run", "--plan", name, "--out", "/dev/null/none"]);
@@ -46,7 +47,7 @@ fn in_utf16(text: &str) -> Vec<u8> {
     format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
 }
 
-/// The examples in TOML of the README and of the pages under `docs/`.
+/// Returns the TOML examples in the README and in the pages under `docs/`.
 fn examples() -> Vec<String> {
     let mut documents = fs::read_to_string(README).expect("the README can be read");
     for entry in fs::read_dir(PAGES).expect("the pages can be listed") {
@@ -59,7 +60,7 @@ fn examples() -> Vec<String> {
     blocks
         .filter_map(|block| block.split_once("```"))
         .map(|(example, _)| example.to_owned())
-        // Cluster files and demos name stores that are not here, and faults which only they define.
+        // Skip cluster files and demos, which need other stores and define their own faults.
         .filter(|example| {
             let parts = [
                 "$IP",
@@ -91,14 +92,14 @@ fn the_examples_of_the_documents_are_accepted() {
         examples.iter().partition(|example| example.contains("squall_gate"));
     assert_eq!(gates.len(), 1);
     std::fs::write(squall.folder().join("gate.toml"), gates[0]).expect("a file");
-    // It compares with an old program.
+    // The example gate compares against an older binary, which must exist.
     std::fs::create_dir(squall.folder().join("old")).expect("a folder");
     let old = squall.folder().join("old/squall");
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_squall"), old).expect("a link");
     let gate = squall.run(&["gate", "gate.toml", "--dry-run"]);
     assert_eq!(exit_code(&gate), 0, "{}", gate.text());
     for (number, example) in plans.into_iter().enumerate() {
-        // What is a part of a plan stands in one.
+        // Wrap a plan fragment in a complete plan.
         let is_whole = example.contains("squall_plan");
         let plan = if is_whole {
             example.clone()

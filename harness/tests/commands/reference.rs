@@ -1,4 +1,5 @@
-//! Everything that is derived from the help: `docs/commands.md`, the man pages and `squall run -h`.
+//! Tests everything that is derived from the help text: `docs/commands.md`, the man pages and
+//! `squall run -h`.
 
 use std::fmt::Write;
 use std::fs;
@@ -8,7 +9,7 @@ use crate::common::{Squall, exit_code, finish};
 
 const UPDATE: &str = "INSTA_UPDATE=always cargo test --test commands reference";
 
-/// The output of `squall COMMAND FLAG` on a terminal of this width.
+/// Returns the output of `squall COMMAND FLAG` on a terminal that is `columns` wide.
 fn help(squall: &Squall, command: &str, flag: &str, columns: usize) -> String {
     let args: Vec<&str> = command.split_whitespace().chain([flag]).collect();
     let output = finish(squall.spawn_with(&args, &[("COLUMNS", &columns.to_string())]));
@@ -32,14 +33,14 @@ fn heading(section: &str) -> &str {
     section.lines().next().unwrap_or_default().trim_end_matches(':')
 }
 
-/// The names and descriptions in a section that lists commands.
+/// Returns the names and descriptions in a help section that lists commands.
 fn listed(section: &str) -> impl Iterator<Item = (&str, &str)> {
     let rows = section.lines().filter_map(|line| line.strip_prefix("  ")?.split_once("  "));
     rows.filter(|(name, _)| name.starts_with(char::is_alphabetic))
         .map(|(name, about)| (name, about.trim_start()))
 }
 
-/// Every visible command with its long help, subcommands such as `kv get` included.
+/// Returns every visible command with its long help, including subcommands such as `kv get`.
 fn commands(squall: &Squall) -> Vec<(String, String)> {
     let mut all = Vec::new();
     for (name, _) in listed(&help(squall, "", "--help", 100)) {
@@ -60,7 +61,7 @@ fn link(command: &str) -> String {
     format!("[`squall {command}`](#squall-{})", command.replace(' ', "-"))
 }
 
-/// The text of `docs/commands.md`.
+/// Generates the text of `docs/commands.md`.
 fn reference(squall: &Squall) -> String {
     let mut page = format!(
         "<!-- Generated from `squall --help`; do not edit. To update it, run:\n     {UPDATE} -->\n\n\

@@ -1,19 +1,20 @@
-//! Published releases as programs, and the demos made of them. A package manager of the test's own
-//! stands in for the real ones, so that no network is asked.
+//! Tests the download of published releases and the demos that use them. A mock package manager
+//! replaces the real ones, so the tests need no network.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use crate::common::{Said, Squall, exit_code, finish};
 
-/// Makes a release: the last two words are its place and its name. It notes that it was called.
+/// A mock `micromamba` that installs a release and logs the call. Its last two arguments are the
+/// target directory and the package.
 const GOOD: &str = r#"
 mkdir -p "$7/bin" && cd "$7/bin"
 printf '#!/bin/sh\necho etcd Version: %s\n' "${8#*=}" > etcd && chmod +x etcd
 echo "$8" >> "$CALLS"
 "#;
 
-/// Puts a `micromamba` that does this first into the path, and runs Squall with a cache of its own.
+/// Runs Squall with a private cache, and with the script `micromamba` first in `PATH`.
 fn run_with(squall: &Squall, micromamba: &str, words: &[&str]) -> Said {
     finish(spawn_with(squall, micromamba, words, &[]))
 }
@@ -40,7 +41,8 @@ fn calls(squall: &Squall) -> usize {
     fs::read_to_string(squall.folder().join("calls")).unwrap_or_default().lines().count()
 }
 
-/// Only prints which runs a gate would make: it needs the program, and starts nothing.
+/// Writes a gate file and returns the arguments for a dry run, which fetches the release but starts
+/// no cluster.
 fn write_gate(squall: &Squall) -> [&'static str; 5] {
     let gate = "squall_gate = 1\n[[check]]\nname = \"x\"\nrun = \"etcd\"\n";
     fs::write(squall.folder().join("gate.toml"), gate).expect("a file");

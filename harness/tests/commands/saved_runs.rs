@@ -1,4 +1,5 @@
-//! `show`, `report` and `serve` on a saved run. The simulator makes it, so it is deterministic.
+//! Tests `show`, `report` and `serve` on a saved run, which the simulator creates
+//! deterministically.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};

@@ -1,4 +1,4 @@
-//! Runs in the simulator, as a user asks for them.
+//! Tests simulated runs from the command line.
 
 use crate::common::{Squall, exit_code};
 

@@ -1,4 +1,5 @@
-//! Files of transactions, which are judged without a whole history where that says the same.
+//! Tests files of transactions, which are checked without building a full history where that gives
+//! the same result.
 
 use std::fs;
 use std::io::Write;
@@ -9,7 +10,7 @@ use flate2::write::GzEncoder;
 
 use crate::common::{Said, Squall, exit_code, finish};
 
-/// Lines of transactions: process, begin, end, what was asked and what came back.
+/// Formats transactions, given as `(process, start, end, request, result)`, as JSON lines.
 fn lines(all: &[(u32, u32, u32, &str, &str)]) -> String {
     let line = |kind: &str, process: u32, time: u32, value: &str| {
         format!(
@@ -23,7 +24,7 @@ fn lines(all: &[(u32, u32, u32, &str, &str)]) -> String {
         .collect()
 }
 
-/// The exit code and the line with the verdict.
+/// Runs `squall check` on `text` and returns the exit code and the verdict line.
 fn judged(text: &str) -> (i32, String) {
     let squall = Squall::new();
     let file = squall.folder().join("history.jsonl");
@@ -43,7 +44,7 @@ fn a_transaction_that_ends_when_the_next_begins_has_two_places() {
     let (code, verdict) = judged(&lines(&[write, missed(20), seen]));
     assert_eq!(code, 2, "{verdict}");
     assert!(verdict.contains("--order time") && verdict.contains("--order lines"), "{verdict}");
-    // What was seen at once is right in both places.
+    // A read that observes the write is valid whether or not the two overlap.
     let at_once = (1, 20, 30, r#"["r",1,null]"#, r#"["r",1,[1]]"#);
     let (code, verdict) = judged(&lines(&[write, at_once, seen]));
     assert_eq!(code, 0, "{verdict}");
@@ -61,11 +62,11 @@ fn a_number_that_returns_as_text_may_be_the_same_value() {
     let (code, verdict) = judged(&lines(&[text, number]));
     assert_eq!(code, 2, "{verdict}");
     assert!(verdict.contains("--values exact"), "{verdict}");
-    // A store that returns text as text returned another value.
+    // A store that returns strings as strings distinguishes them from numbers.
     let other = (0, 1, 5, r#"["w",2,"2"],["r",2,"2"]"#, r#"["w",2,"2"],["r",2,"2"]"#);
     let (code, verdict) = judged(&lines(&[other, text, number]));
     assert_eq!(code, 1, "{verdict}");
-    // Another number was never written in any spelling.
+    // The value 2 was never written, either as a number or as a string.
     let (code, verdict) =
         judged(&lines(&[write, (1, 23, 30, r#"["r",1,null]"#, r#"["r",1,"2"]"#)]));
     assert_eq!(code, 1, "{verdict}");
@@ -151,7 +152,7 @@ fn a_transaction_that_succeeded_says_what_it_was() {
 {"time":40,"type":"ok","process":1,"f":"txn","value":[["r",3,7],["r",4,7]]}
 "#;
     fs::write(squall.folder().join("all.jsonl"), text + read).expect("a file");
-    // The second way reads the whole history.
+    // `--values exact` makes the checker build the full history.
     for args in [&["check", "all.jsonl"][..], &["check", "all.jsonl", "--values", "exact"]] {
         let checked = squall.run(args);
         assert_eq!(exit_code(&checked), 0, "{args:?} {}", checked.text());

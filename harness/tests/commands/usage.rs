@@ -1,11 +1,11 @@
-//! Bad input: each mistake ends with 254, names the place and says how to mend it, and nothing is
-//! started.
+//! Tests usage errors. Each exits with 254, says where the mistake is and how to fix it, and starts
+//! no run.
 
 use std::fs;
 
 use crate::common::{Squall, exit_code};
 
-/// Runs `args` and asserts that they are a usage error that mentions each of `words`.
+/// Runs `args` and asserts that they cause a usage error that mentions all of `expected`.
 fn refuses(args: &[&str], words: &[&str]) {
     let squall = Squall::new();
     let said = squall.run(args);

@@ -1,4 +1,4 @@
-//! What a run does where the command line does not say it.
+//! Tests the defaults of a run, which apply where the command line gives no option.
 
 use std::fs;
 

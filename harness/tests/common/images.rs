@@ -1,4 +1,4 @@
-//! Container images, made without an engine: archives as `docker save` writes them, and OCI folders.
+//! Builds container images without a container engine, as `docker save` archives and OCI layouts.
 
 use std::fs;
 use std::path::Path;
@@ -7,17 +7,15 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tar::{Builder, EntryType, Header};
 
-/// A file of a layer.
+/// An entry in the tar archive of an image layer.
 pub enum Part<'a> {
     Folder,
     File(&'a [u8]),
-    /// A symbolic link.
     Link(&'a str),
-    /// Another name of a file.
     Name(&'a str),
 }
 
-/// A layer as a tar archive: names, modes, and owners, who are users and groups.
+/// Builds a layer's tar archive from `(name, mode, owner, entry)`; `owner` is both uid and gid.
 pub fn layer(parts: &[(&str, u32, u64, Part<'_>)]) -> Vec<u8> {
     let mut archive = Builder::new(Vec::new());
     for (name, mode, owner, part) in parts {
@@ -28,7 +26,7 @@ pub fn layer(parts: &[(&str, u32, u64, Part<'_>)]) -> Vec<u8> {
             Part::Link(target) => (EntryType::Symlink, Some(target), b""),
             Part::Name(of) => (EntryType::Link, Some(of), b""),
         };
-        // `set_path` refuses what an attacker writes.
+        // Write the name directly, because `set_path` rejects the malicious paths that tests need.
         header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
         if let Some(target) = target {
             header.as_old_mut().linkname[..target.len()].copy_from_slice(target.as_bytes());
@@ -58,12 +56,12 @@ fn configuration(layers: &[Vec<u8>], machine: &str, config: &Value) -> Vec<u8> {
     text.to_string().into_bytes()
 }
 
-/// This machine, as images name it.
+/// Returns the host's CPU architecture as container images name it.
 pub fn machine() -> &'static str {
     if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" }
 }
 
-/// Writes an archive as `docker save` did before version 25. `pack` compresses a layer, or spoils it.
+/// Writes an archive as `docker save` did before version 25. `pack` compresses or corrupts a layer.
 pub fn save(
     path: &Path,
     layers: &[Vec<u8>],
@@ -83,7 +81,7 @@ pub fn save(
     fs::write(path, layer(&blobs.chain(texts).collect::<Vec<_>>())).expect("an archive");
 }
 
-/// Writes an OCI folder, whose index leads to one more, as BuildKit writes it.
+/// Writes an OCI image layout with a nested index, as BuildKit does.
 pub fn save_oci(
     folder: &Path,
     layers: &[Vec<u8>],

@@ -1,5 +1,5 @@
-//! What the end-to-end tests share: the program under test, a folder of its own, and looks at the
-//! host.
+//! Shared helpers of the end-to-end tests. They run the `squall` binary in a temporary directory,
+//! read its results and inspect the host.
 
 #![allow(
     dead_code,
@@ -22,15 +22,15 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use turns::Turn;
 
-/// The name and the text of the module by which small stores in Python serve.
+/// File name and source of the Python module with which the small test stores serve requests.
 pub const LINES: (&str, &str) = ("lines.py", include_str!("../data/lines.py"));
 
-/// Whether tests try their larger number of cases, as they do in the nightly CI run.
+/// Returns whether tests should run their larger number of cases, as in the nightly CI run.
 pub fn is_long() -> bool {
     std::env::var_os("SQUALL_LONG").is_some()
 }
 
-/// The program, with a results folder of its own.
+/// A fixture that runs the `squall` binary in its own temporary directory.
 pub struct Squall {
     folder: TempDir,
     /// Whether `squall run` gets `--verbose`, so that a test can search the whole report.
@@ -38,7 +38,7 @@ pub struct Squall {
     _turn: Turn,
 }
 
-/// What a command said.
+/// Exit status and captured output of a command.
 pub struct Said {
     pub status: ExitStatus,
     pub stdout: String,
@@ -46,7 +46,7 @@ pub struct Said {
 }
 
 impl Said {
-    /// Everything, for an assertion's message.
+    /// Formats the status, stdout and stderr for an assertion message.
     pub fn text(&self) -> String {
         format!("{}\n--- stdout\n{}\n--- stderr\n{}", self.status, self.stdout, self.stderr)
     }
@@ -57,7 +57,8 @@ impl Squall {
         Squall::with(Turn::beside_others())
     }
 
-    /// For a test that looks at the whole host: no other one runs a cluster meanwhile.
+    /// Creates a fixture for a test that inspects the whole host; no other test runs a cluster
+    /// meanwhile.
     pub fn alone() -> Squall {
         Squall::with(Turn::alone())
     }
@@ -67,7 +68,7 @@ impl Squall {
         Squall { folder, is_verbose: false, _turn: turn }
     }
 
-    /// Runs with the default output, as a user sees it.
+    /// Turns off `--verbose`, so that `squall run` prints its default output.
     pub fn brief(self) -> Squall {
         Squall { is_verbose: false, ..self }
     }
@@ -76,8 +77,8 @@ impl Squall {
         self.folder.path()
     }
 
-    /// Copies the program into the folder. `cp` writes it: a file that this process holds open would
-    /// pass to the children of other tests, and could not be started meanwhile.
+    /// Copies the binary into the test's directory. Uses `cp`, because a descriptor open for
+    /// writing in this process would be inherited by other tests' children and make `exec` fail.
     pub fn copy_program(&self, name: &str) -> PathBuf {
         let copy = self.folder().join(name);
         let copied = Command::new("cp").arg(env!("CARGO_BIN_EXE_squall")).arg(&copy).status();
@@ -85,7 +86,7 @@ impl Squall {
         copy
     }
 
-    /// The newest run.
+    /// Returns the directory of the most recent run.
     pub fn latest(&self) -> PathBuf {
         std::fs::canonicalize(self.folder().join("results/latest"))
             .unwrap_or_else(|_| self.folder().join("results/latest"))
@@ -99,21 +100,21 @@ impl Squall {
         self.spawn_program(Path::new(env!("CARGO_BIN_EXE_squall")), args, env)
     }
 
-    /// Starts another copy of the program.
+    /// Spawns `program` in place of the `squall` binary, in the same directory and environment.
     pub fn spawn_program(&self, program: &Path, args: &[&str], env: &[(&str, &str)]) -> Child {
         let mut command = self.command(program, args);
         command.envs(env.iter().copied()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command.spawn().expect("the program can be started")
     }
 
-    /// What a command that must succeed writes to stdout, where that is no text.
+    /// Runs a command that must succeed, and returns its stdout as raw bytes.
     pub fn run_for_bytes(&self, args: &[&str]) -> Vec<u8> {
         let output = self.spawn(args).wait_with_output().expect("the program can be awaited");
         assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
         output.stdout
     }
 
-    /// Starts it with a stderr of the caller's, such as a terminal, and without a stdout.
+    /// Spawns `squall` with the given stderr, such as a terminal, and discards its stdout.
     pub fn spawn_on(&self, args: &[&str], stderr: Stdio) -> Child {
         let mut command = self.command(Path::new(env!("CARGO_BIN_EXE_squall")), args);
         command.stdout(Stdio::null()).stderr(stderr);
@@ -129,10 +130,10 @@ impl Squall {
         command
             .args(args)
             .current_dir(self.folder())
-            // How the test finds the processes of its own runs among all others.
+            // Lets `processes` tell this test's processes from all others.
             .env("SQUALL_TEST", self.mark())
             .env("NO_COLOR", "1")
-            // Sentences stay whole, so that a test finds its words.
+            // Prevents line wrapping, so that tests can search for whole messages.
             .env("COLUMNS", "10000")
             .stdin(Stdio::null());
         command
@@ -146,8 +147,8 @@ impl Squall {
         self.folder().display().to_string()
     }
 
-    /// Processes of this program's runs: those that carry the test's folder in their command line
-    /// or environment.
+    /// Returns the command lines of this fixture's processes: those with the test's directory in
+    /// their command line or environment.
     pub fn processes(&self) -> Vec<String> {
         let mark = self.mark();
         let carries = |file: PathBuf| {
@@ -171,7 +172,7 @@ impl Squall {
             .collect()
     }
 
-    /// Waits until `condition` holds. The limit only ends a test that would hang.
+    /// Waits until `condition` holds. Panics after two minutes, only so that a test cannot hang.
     pub fn wait_for(&self, what: &str, condition: impl Fn() -> bool) {
         let deadline = Instant::now() + Duration::from_secs(120);
         while !condition() {
@@ -197,12 +198,12 @@ pub fn interrupt(child: &Child) {
         .expect("the program can be signalled");
 }
 
-/// The program, if this machine can make its sandbox.
+/// Returns a fixture, or skips the test if this machine cannot create the sandbox.
 pub fn sandbox_or_skip() -> Option<Squall> {
     sandboxed(Squall::new())
 }
 
-/// The same, with no other cluster beside it.
+/// Like `sandbox_or_skip`, but no other test runs a cluster at the same time.
 pub fn sandbox_alone_or_skip() -> Option<Squall> {
     sandboxed(Squall::alone())
 }
@@ -216,12 +217,12 @@ fn sandboxed(squall: Squall) -> Option<Squall> {
     None
 }
 
-/// What Squall's disks need.
+/// Opens `/dev/fuse`, which Squall's fault-injecting disks need.
 pub fn open_fuse() -> std::io::Result<std::fs::File> {
     std::fs::OpenOptions::new().read(true).write(true).open("/dev/fuse")
 }
 
-/// The program, if nodes can also have disks of ours here.
+/// Like `sandbox_or_skip`, but also skips the test if FUSE disks are unavailable.
 pub fn disks_or_skip() -> Option<Squall> {
     let squall = sandbox_or_skip()?;
     match open_fuse() {
@@ -233,12 +234,12 @@ pub fn disks_or_skip() -> Option<Squall> {
     }
 }
 
-/// A light load for schedules that are written by hand: their nodes must restart and elect between
-/// two faults, also on a busy machine.
+/// Options for a light load under hand-written schedules, whose nodes must restart and elect a
+/// leader between two faults even on a busy machine.
 pub const LIGHT: [&str; 4] = ["--workload", "register", "--rate", "400"];
 
-/// Runs a cluster with this schedule alone, planned with these options, and returns the stages of
-/// its faults, each with its `time`.
+/// Plans a run with `options`, replaces its faults with `schedule` and runs it. Returns the fault
+/// stages from the history, each with its `time`.
 pub fn play(squall: &Squall, system: &str, options: &[&str], schedule: &[Value]) -> Vec<Value> {
     let words = [&["plan", system, "--faults", "none", "--seed", "4"], options, &LIGHT].concat();
     let plan = squall.run(&words);
@@ -248,7 +249,7 @@ pub fn play(squall: &Squall, system: &str, options: &[&str], schedule: &[Value])
     let path = squall.folder().join("plan.json");
     std::fs::write(&path, plan.to_string()).expect("a plan");
     let run = squall.run(&["run", "--plan", &path.display().to_string()]);
-    // A run this short need not prove anything about the store; it must not accuse it, nor fail.
+    // A run this short may be inconclusive, but it must not report a violation or an error.
     assert!(matches!(exit_code(&run), 0 | 2 | 3), "{}", run.text());
     let history =
         std::fs::read_to_string(squall.latest().join("history.jsonl")).expect("a history");
@@ -263,13 +264,13 @@ pub fn play(squall: &Squall, system: &str, options: &[&str], schedule: &[Value])
         .collect()
 }
 
-/// The first stage of this name of a fault.
+/// Returns the first stage called `name` of fault `id`. Panics if there is none.
 pub fn stage(stages: &[Value], id: u64, name: &str) -> Value {
     let found = stages.iter().find(|stage| stage["id"] == id && stage["stage"] == name);
     found.unwrap_or_else(|| panic!("fault {id} was never {name}: {stages:?}")).clone()
 }
 
-/// What the proofs of a stage that is as it should be say.
+/// Asserts that the probe of a fault stage succeeded, and returns the messages in its evidence.
 pub fn said(stages: &[Value], id: u64, name: &str) -> String {
     let stage = stage(stages, id, name);
     assert_eq!(stage["probe"]["ok"], true, "{stage}");
@@ -283,7 +284,7 @@ pub fn said(stages: &[Value], id: u64, name: &str) -> String {
         .join("; ")
 }
 
-/// The nodes of the history's end that its final reads were answered by.
+/// Returns the nodes that answered the final reads of the latest run, sorted.
 pub fn final_readers(squall: &Squall) -> Vec<String> {
     let history =
         std::fs::read_to_string(squall.latest().join("history.jsonl")).expect("a history");
@@ -299,7 +300,7 @@ pub fn final_readers(squall: &Squall) -> Vec<String> {
     nodes
 }
 
-/// What a run could leave on the host: links, mounts, cgroups.
+/// Lists the host resources that a run could leak: network interfaces, mounts and cgroups.
 pub fn host() -> (Vec<String>, String, Vec<PathBuf>) {
     let links = std::fs::read_dir("/sys/class/net").map(|entries| {
         let mut names: Vec<String> = entries

@@ -1,8 +1,8 @@
-//! What a test needs from the machine, and what happens if that is missing.
+//! Checks what tests need from the machine, and skips or fails them if it is missing.
 
 use std::io::Write;
 
-/// Reports that the kernel or the user's rights keep this test from running. In CI that is a failure.
+/// Reports that the test is skipped for lack of kernel support or privileges. Panics in CI.
 pub fn skip(why: &str) {
     let in_ci = std::env::var_os("CI").is_some_and(|value| value == "true");
     assert!(!in_ci, "skipped in CI: {why}");
@@ -18,7 +18,7 @@ pub fn missing(package: &str) {
     report_skip(&format!("this distribution does not have `{package}`"));
 }
 
-/// Whether `program` is installed. If it is not, `package` is [`missing`].
+/// Returns whether `program` is in `PATH`. If not, calls [`report_missing_package`].
 pub fn installed(program: &str, package: &str) -> bool {
     let is_installed = is_in_path(program);
     if !is_installed {
@@ -27,7 +27,7 @@ pub fn installed(program: &str, package: &str) -> bool {
     is_installed
 }
 
-/// Python is the one program beyond Rust and the base system that the quick suite needs.
+/// Panics without Python, the only program the quick suite needs beyond Rust and the base system.
 pub fn require_python() {
     assert!(is_in_path("python3"), "the tests need `python3` in PATH");
 }

@@ -1,9 +1,9 @@
-//! How many runs of clusters go on at once: a few for each processor, since a cluster mostly waits.
-//! With more of them stalls would make verdicts unknown.
+//! Limits how many tests run clusters at once. Clusters mostly wait, so the limit is above the
+//! number of CPUs; with still more, stalls would cause unknown verdicts.
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
-/// Who is at work, and whether somebody waits to be alone.
+/// Number of slots in use, and number of tests waiting for exclusive access.
 struct Places {
     taken: usize,
     wants_all: usize,
@@ -12,12 +12,12 @@ struct Places {
 static PLACES: Mutex<Places> = Mutex::new(Places { taken: 0, wants_all: 0 });
 static LEFT: Condvar = Condvar::new();
 
-/// A test's right to start clusters; it ends with the value.
+/// A test's permission to start clusters, released on drop.
 pub struct Turn {
     places: usize,
 }
 
-/// Three runs for two processors. Four leave no processor idle, and then faults come late.
+/// Allows three runs per two CPUs. With four, no CPU is idle and faults are injected late.
 fn places() -> usize {
     (std::thread::available_parallelism().map_or(2, usize::from) * 3).div_ceil(2)
 }
@@ -27,7 +27,7 @@ fn lock() -> MutexGuard<'static, Places> {
 }
 
 impl Turn {
-    /// Waits for a place beside others.
+    /// Waits for one free slot, giving priority to any test that waits for exclusive access.
     pub fn beside_others() -> Turn {
         let is_full = |now: &mut Places| now.taken >= places() || now.wants_all > 0;
         let mut now = LEFT.wait_while(lock(), is_full).unwrap_or_else(PoisonError::into_inner);
@@ -35,7 +35,7 @@ impl Turn {
         Turn { places: 1 }
     }
 
-    /// Waits until no other test runs a cluster, and keeps them from it.
+    /// Waits until no other test runs a cluster, then takes all slots.
     pub fn alone() -> Turn {
         let mut now = lock();
         now.wants_all += 1;

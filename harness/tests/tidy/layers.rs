@@ -14,7 +14,7 @@ use super::{files, read, root};
 const LAYERED_CRATES: &[(&str, &[&str])] =
     &[("harness", FLOORS), ("checker", CHECKER_LAYERS), ("nemeses", NEMESES_LAYERS)];
 
-/// The modules of `harness/src`, from the ground up. Each may use those before it, and no other.
+/// The modules of `harness/src`, lowest layer first. Each may use only those before it.
 const FLOORS: &[&str] = &[
     "build",
     "codec",
@@ -107,8 +107,8 @@ const NEMESES_LAYERS: &[&str] = &[
     "receipt",
 ];
 
-/// The engines in `harness/src/campaign` which use another one. Without those that use it, each is
-/// one folder that can be deleted.
+/// Allowed dependencies between the engines in `harness/src/campaign`, as (user, used). An engine
+/// that no other uses can be removed by deleting its directory.
 const ENGINES: &[(&str, &str)] = &[("fuzz", "shrink"), ("gate", "compare"), ("nights", "fuzz")];
 
 /// A source file: its path relative to the crate's `src` directory, and its text.

@@ -1,4 +1,4 @@
-//! The kernel's flow table (conntrack) of a namespace, by ctnetlink
+//! Reads and modifies a network namespace's conntrack table through ctnetlink
 //! (linux/netfilter/nfnetlink_conntrack.h).
 
 use std::net::Ipv4Addr;
@@ -8,7 +8,7 @@ use crate::netlink::socket::{CREATE, EXCLUSIVE};
 use crate::netlink::wire::Message;
 use crate::{Error, Result};
 
-/// `NFNL_SUBSYS_CTNETLINK`, and its messages.
+/// `NFNL_SUBSYS_CTNETLINK`, shifted into the high byte of the message type.
 const SUBSYSTEM: u16 = 1 << 8;
 const NEW: u16 = SUBSYSTEM;
 const GET: u16 = SUBSYSTEM | 1;
@@ -32,17 +32,17 @@ const ESTABLISHED: u8 = 3;
 /// `IPS_CONFIRMED | IPS_SEEN_REPLY | IPS_ASSURED`: an assured flow is not dropped early when the
 /// table is full.
 const STATUS_ASSURED: u32 = 0x0e;
-/// Longer than any run's fault.
+/// Lifetime of a dummy flow; longer than any fault.
 const TIMEOUT_S: u32 = 24 * 3600;
 
-/// A TCP flow from one end to another, without NAT.
+/// One direction of a TCP flow without NAT: a source and a destination endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Flow {
     pub(super) from: (Ipv4Addr, u16),
     pub(super) to: (Ipv4Addr, u16),
 }
 
-/// The flow table of the namespace in which it was opened.
+/// A handle to the conntrack table of the namespace in which it was opened.
 pub(super) struct Flows {
     netlink: Netlink,
 }
@@ -52,19 +52,18 @@ impl Flows {
         Ok(Flows { netlink: Netlink::open_netfilter()? })
     }
 
-    /// Forgets every flow.
+    /// Deletes every entry in the table.
     pub(super) fn flush(&mut self) -> Result<()> {
         self.netlink.request("flush the conntrack table", message(DELETE, 0)).map(drop)
     }
 
-    /// Makes these flows, as if somebody used them; one that stands already is as good, and so is
-    /// another in its place. Says how many it made.
+    /// Creates an established entry for each flow whose port is still free, and returns how many
+    /// were created.
     pub(super) fn occupy(&mut self, flows: &[Flow]) -> Result<usize> {
         let mut n_made = 0;
         for flow in flows {
-            // Asked first: a look drops a flow whose time is over, which would be in the way here
-            // and not in that of a new connection (`nf_conntrack_tuple_taken` in
-            // nf_conntrack_core.c).
+            // Look it up first, which evicts an expired entry. Such an entry would block this
+            // insert but not a new connection (`nf_conntrack_tuple_taken` in nf_conntrack_core.c).
             if self.stands(flow.back())? {
                 continue;
             }
@@ -87,7 +86,7 @@ impl Flows {
         Ok(n_made)
     }
 
-    /// Forgets these flows; one that is gone already is as good. Says how many it forgot.
+    /// Deletes the entries of `flows` that exist, and returns how many were deleted.
     pub(super) fn free(&mut self, flows: &[Flow]) -> Result<usize> {
         let mut n_freed = 0;
         for flow in flows {
@@ -102,7 +101,7 @@ impl Flows {
         Ok(n_freed)
     }
 
-    /// How many of these flows stand.
+    /// Counts the `flows` that are in the table.
     pub(super) fn n_standing(&mut self, flows: &[Flow]) -> Result<usize> {
         let mut n_standing = 0;
         for flow in flows {
@@ -111,8 +110,8 @@ impl Flows {
         Ok(n_standing)
     }
 
-    /// How many of their places are taken: by these flows, or by others whose answers come to the
-    /// same port.
+    /// Counts the `flows` whose port is taken, by the flow itself or another with the same reply
+    /// tuple.
     pub(super) fn n_taken(&mut self, flows: &[Flow]) -> Result<usize> {
         let mut n_taken = 0;
         for flow in flows {
@@ -121,13 +120,13 @@ impl Flows {
         Ok(n_taken)
     }
 
-    /// Whether this is one of the two directions of a flow.
+    /// Returns whether the table has an entry with this tuple in either direction.
     fn stands(&mut self, direction: Flow) -> Result<bool> {
         let request = message(GET, 0).nest(TUPLE_ORIGINAL, |tuple| direction.append(tuple));
         self.unless(nix::errno::Errno::ENOENT, "look up a port of the load balancer", request)
     }
 
-    /// Whether it was done; `false` if it was refused for this reason.
+    /// Sends `request` and returns whether it succeeded; the `tolerated` errno yields `Ok(false)`.
     fn unless(&mut self, fine: nix::errno::Errno, what: &str, request: Message) -> Result<bool> {
         match self.netlink.request(what, request) {
             Err(Error::Refused { source, .. }) if source.raw_os_error() == Some(fine as i32) => {
@@ -157,7 +156,7 @@ impl Flow {
     }
 }
 
-/// `struct nfgenmsg`: family, version, resource.
+/// Starts a message with its `struct nfgenmsg` header: family, version and resource ID.
 fn message(kind: u16, flags: u16) -> Message {
     Message::new(kind, flags).fixed(&[libc::AF_INET as u8, 0, 0, 0])
 }

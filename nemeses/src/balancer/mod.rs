@@ -1,27 +1,25 @@
-//! A balancer in front of the nodes: one address for all of them, behind which each connection gets
-//! a node (layer 4, by NAT in the kernel).
+//! A layer 4 load balancer in front of the nodes, implemented with kernel NAT. It has one virtual
+//! IP (VIP) and assigns each new connection to a node.
 //!
 //! ```text
 //!  client ──► VIP:port ══ DNAT: the next node ══ SNAT: VIP and one of a few ports ──► node:port
 //! ```
 //!
-//! It is the flow table (conntrack) that knows which connection belongs to which node, and the few
-//! ports that tell connections to the same node apart. Both can be lost, as with any such device:
+//! The conntrack table maps connections to nodes, and a small range of source ports distinguishes
+//! connections to the same node. As on a real device, either can fail:
 //!
-//! - its flow table is flushed: connections that stand are known to nobody, and whoever sends in
-//!   one is reset;
-//! - its ports are used up: connections that stand go on, and no new one is let through. One that
-//!   ends gives its port back, which has to be used up again ([`Balancer::refill`]) before somebody
-//!   gets it.
+//! - Table flush: established connections are forgotten, and are reset when either side sends.
+//! - Port exhaustion: established connections continue, but new ones are dropped. A connection that
+//!   closes frees its port, which [`LoadBalancer::reoccupy_ports`] must occupy before a client gets
+//!   it.
 //!
-//! Middle-of-stream pickup is off (`nf_conntrack_tcp_loose`), or a flushed connection would be
-//! taken for a new one and given to any node.
+//! Mid-stream pickup (`nf_conntrack_tcp_loose`) is off; otherwise a flushed connection would be
+//! treated as new and sent to an arbitrary node.
 //!
-//! - `rules`: the NAT, by iptables
-//! - `flows`: the flow table, by ctnetlink; what is used up is flows that nobody uses, in every
-//!   place that a port could have
-//! - `probe`: connections of our own through the balancer
-//! - `table`: what the flow table says where no connection can be had
+//! - `rules`: the iptables NAT rules
+//! - `flows`: conntrack access through ctnetlink; ports are exhausted by creating dummy flows
+//! - `probe`: verification by test connections through the balancer
+//! - `table`: verification by the conntrack table, for when no connection can be made
 
 mod flows;
 mod probe;
@@ -44,17 +42,17 @@ use crate::compose::Compose;
 use crate::netlink::Netlink;
 use crate::{Error, Result, netns};
 
-/// How many ports of the balancer tell connections to one node apart. Few, so that they are soon
-/// used up; more than the clients of a run have at a time.
+/// Number of SNAT source ports per node: few enough to exhaust quickly, but more than a run's
+/// clients use at once.
 pub const N_PORTS: u16 = 128;
-/// The first of them.
+/// The lowest SNAT source port.
 const FIRST_PORT: u16 = 20_000;
-/// Where probes listen, on each node.
+/// The port on which the balancer probe listens on each node.
 pub const PROBE_PORT: u16 = 19_999;
 
-/// No pickup in midstream; and connections that are over give their ports back within seconds. By
-/// default one keeps its port for two minutes, and clients that reconnect a lot would use all of
-/// them up without any fault.
+/// `nf_conntrack_tcp_*` settings that disable mid-stream pickup and free closed connections' ports
+/// within seconds. With the default of two minutes, clients that reconnect often would exhaust the
+/// ports without any fault.
 const SETTINGS: [(&str, &str); 7] = [
     ("loose", "0"),
     ("timeout_syn_sent", "5"),
@@ -89,49 +87,49 @@ impl Compose for BalancerTrouble {
     }
 }
 
-/// Where the balancer is, and what is behind it.
+/// The load balancer's namespace, address and backend nodes.
 #[derive(Debug)]
 pub struct Setup {
-    /// The namespace that clients' packets cross first.
+    /// The network namespace that client packets enter first.
     pub router: OwnedFd,
-    /// The address that clients talk to.
+    /// The virtual IP that clients connect to.
     pub address: Ipv4Addr,
-    /// The port on which the nodes serve.
+    /// The port on which the nodes serve clients.
     pub port: u16,
-    /// The nodes.
+    /// The backend addresses, by node name.
     pub nodes: BTreeMap<String, Ipv4Addr>,
 }
 
-/// The balancer of a run.
+/// A NAT load balancer into which faults can be injected.
 #[derive(Debug)]
 pub struct Balancer {
     setup: Setup,
     now: Mutex<Now>,
 }
 
-/// What is wrong with a balancer.
+/// The faults currently applied to a load balancer.
 #[derive(Debug, Default)]
 struct Now {
     trouble: BalancerTrouble,
-    /// Ports that came back since they were used up, and were used up again.
+    /// Ports that were freed and occupied again during the current exhaustion fault.
     n_back: usize,
 }
 
-/// What one change of the balancer did.
+/// The effect of applying a fault state to the load balancer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Rebalanced {
-    /// Flows that were made to use ports up, or taken away.
+    /// Number of dummy flows that were created or deleted.
     pub n_flows: usize,
-    /// From the command to its return, in microseconds.
+    /// Time taken to apply the change, in microseconds.
     pub duration_us: u64,
 }
 
 impl Balancer {
-    /// Puts the balancer in front of the nodes.
+    /// Installs the load balancer in the router's namespace.
     ///
     /// # Errors
-    /// If the kernel or its programs cannot do NAT.
+    /// If the kernel or iptables does not support NAT.
     pub fn open(setup: Setup, folders: &[PathBuf]) -> Result<Balancer> {
         netns::in_namespace(&setup.router, || -> Result<()> {
             rules::install(&setup, folders)?;
@@ -147,17 +145,17 @@ impl Balancer {
         Ok(Balancer { setup, now: Mutex::default() })
     }
 
-    /// The address that clients talk to.
+    /// Returns the virtual IP that clients connect to.
     #[must_use]
     pub fn address(&self) -> Ipv4Addr {
         self.setup.address
     }
 
-    /// Gives new connections of clients to these nodes alone; those that stand go on. Names that it
-    /// does not know are passed over, and without any node it refuses connections.
+    /// Routes new client connections only to `nodes`; established ones continue. Unknown names are
+    /// ignored, and with no nodes every connection is refused.
     ///
     /// # Errors
-    /// If the kernel's programs refuse the rules.
+    /// If iptables rejects the rules.
     pub fn serve<'a>(
         &self,
         nodes: impl IntoIterator<Item = &'a str>,
@@ -168,10 +166,10 @@ impl Balancer {
         netns::in_namespace(self.setup.router.as_fd(), || rules::serve(&nodes, folders))?
     }
 
-    /// Makes this what is wrong with the balancer.
+    /// Brings the load balancer into the `desired` fault state.
     ///
     /// # Errors
-    /// If the kernel refuses a change of its flow table.
+    /// If the kernel rejects a change to the conntrack table.
     pub fn apply(&self, wanted: BalancerTrouble) -> Result<Rebalanced> {
         let began = Instant::now();
         let mut now = self.now.lock().expect("no holder of this lock panics");
@@ -184,8 +182,8 @@ impl Balancer {
             }
             let fillers = self.fillers();
             match (wanted.no_ports, before.no_ports) {
-                // Again, too: those that were there went with a flush, and a connection that ended
-                // gave its port back.
+                // Occupy even if already exhausted: a flush removes the dummy flows, and closed
+                // connections free their ports.
                 (true, _) => flows.occupy(&fillers),
                 (false, true) => flows.free(&fillers),
                 _ => Ok(0),
@@ -201,11 +199,11 @@ impl Balancer {
         })
     }
 
-    /// Uses up the ports that came back, if they are to be used up at all, and says how many they
-    /// were. To be called again and again: connections that stood end.
+    /// During port exhaustion, occupies the ports that became free and returns their number. Call
+    /// it periodically, because established connections keep closing.
     ///
     /// # Errors
-    /// If the kernel refuses a change of its flow table.
+    /// If the kernel rejects a change to the conntrack table.
     pub fn refill(&self) -> Result<usize> {
         let mut now = self.now.lock().expect("no holder of this lock panics");
         if !now.trouble.no_ports {
@@ -218,7 +216,7 @@ impl Balancer {
         Ok(n_back)
     }
 
-    /// A flow for every place that a connection to a node, or to its probe, could have.
+    /// Returns a dummy flow for every SNAT port to every node's service port and probe port.
     fn fillers(&self) -> Vec<flows::Flow> {
         let ports = || FIRST_PORT..FIRST_PORT + N_PORTS;
         let to = self

@@ -1,5 +1,5 @@
-//! Proof of what the balancer does, by connections of our own through it: from the clients to a
-//! listener on every node.
+//! Verifies the load balancer's behaviour with test connections through it, from the clients'
+//! namespace to a listener on every node.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -12,15 +12,13 @@ use crate::effect::Bound;
 use crate::patience::Patience;
 use crate::{Error, Result, Target, netns};
 
-/// How long a connection may take that must be made, once; a lost SYN is sent again after a second.
+/// Timeout of a connection attempt that should succeed; allows for one SYN retransmission at 1 s.
 const CONNECT_LIMIT: Duration = Duration::from_millis(1_500);
-/// How long none must be made for its absence to count, and one is waited for at first: idle, one
-/// takes 0.2 ms.
+/// Timeout of first attempts, and of attempts that should fail. Connecting takes 0.2 ms when idle.
 const SILENCE: Duration = Duration::from_millis(300);
-/// Between two looks.
 const LOOK: Duration = Duration::from_millis(2);
 
-/// Listeners on all nodes, and the way to them.
+/// Makes test connections through the load balancer to its own listeners on all nodes.
 #[derive(Debug)]
 pub struct BalancerProbe {
     clients: Target,
@@ -28,22 +26,22 @@ pub struct BalancerProbe {
     listeners: Vec<TcpListener>,
 }
 
-/// A connection through the balancer, both ends in our hands.
+/// Both ends of a test connection through the load balancer.
 #[derive(Debug)]
 pub struct Through {
     client: TcpStream,
     server: TcpStream,
 }
 
-/// What was seen of a change of the balancer.
+/// The result of verifying a change to the load balancer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BalancerReport {
-    /// Whether everything was as it should be.
+    /// Whether every measurement was within its bounds.
     pub ok: bool,
-    /// What was looked at.
+    /// The measurements, each with its expected range.
     pub seen: Vec<Bound>,
-    /// From the first look to the last, in microseconds.
+    /// Duration of the verification, in microseconds.
     pub took_us: u64,
 }
 
@@ -54,7 +52,7 @@ fn none_through(n_through: usize) -> Bound {
 }
 
 impl BalancerReport {
-    /// What was seen since then.
+    /// Builds the report of a verification that started at `began`.
     pub(super) fn of(seen: Vec<Bound>, began: Instant) -> BalancerReport {
         BalancerReport {
             ok: seen.iter().all(Bound::holds),
@@ -65,10 +63,10 @@ impl BalancerReport {
 }
 
 impl BalancerProbe {
-    /// Listens on every node.
+    /// Opens a probe listener on every node.
     ///
     /// # Errors
-    /// If a namespace cannot be entered, or the port is taken.
+    /// If a namespace cannot be entered, or the port is in use.
     pub fn open(clients: Target, nodes: &[Target], address: Ipv4Addr) -> Result<BalancerProbe> {
         let listen = |node: &Target| -> Result<TcpListener> {
             let listener = netns::in_namespace(netns::open(&node.namespace)?, || {
@@ -90,19 +88,19 @@ impl BalancerProbe {
         })
     }
 
-    /// How long it may take to meet a node that no other fault cuts off from the clients: a
-    /// connection that is lost to each of the others, and one more.
+    /// Returns the time needed to reach a node even if other faults partition all the others from
+    /// the clients: one connection timeout per node, plus one.
     #[must_use]
     pub fn bound(&self) -> Duration {
         CONNECT_LIMIT * self.n_tries()
     }
 
-    /// So many connections go to every node, in turn.
+    /// Returns a number of connection attempts after which round robin has tried every node.
     fn n_tries(&self) -> u32 {
         u32::try_from(self.listeners.len()).unwrap_or(u32::MAX).saturating_add(1)
     }
 
-    /// A connection that stands before a change, if one can be made.
+    /// Opens a connection before a change, to observe the change's effect on it; `None` on timeout.
     ///
     /// # Errors
     /// If the clients' namespace cannot be entered.
@@ -110,8 +108,8 @@ impl BalancerProbe {
         self.find_a_way(&Patience::new(bound))
     }
 
-    /// Tries until one connection gets through. A try may come to a node that another fault cuts
-    /// off; the next one comes to the next. So all nodes have a short try first.
+    /// Retries until a connection succeeds. Each attempt goes to the next node, which another fault
+    /// may have partitioned, so every node first gets a short attempt.
     fn find_a_way(&self, limit: &Patience) -> Result<Option<Through>> {
         let mut short_tries = self.n_tries();
         while !limit.is_over() {
@@ -124,8 +122,7 @@ impl BalancerProbe {
         Ok(None)
     }
 
-    /// How many of as many connections as all nodes have their turn in are let through, all tried
-    /// at once. What gets through late got through.
+    /// Attempts concurrent connections, enough to cover every node, and returns how many succeed.
     fn n_let_through(&self) -> Result<usize> {
         let address = SocketAddr::from((self.address, PROBE_PORT));
         let namespace = netns::open(&self.clients.namespace)?;
@@ -141,13 +138,13 @@ impl BalancerProbe {
                 let through = one.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
                 n_through += usize::from(through?);
             }
-            // Both ends are closed, so that they give their ports back.
+            // Close both ends, so that the connections free their ports.
             while self.accepted().is_some() {}
             Ok(n_through)
         })
     }
 
-    /// Proves that no new connection is let through.
+    /// Verifies that the balancer forwards no new connection.
     ///
     /// # Errors
     /// If the clients' namespace cannot be entered.
@@ -156,7 +153,7 @@ impl BalancerProbe {
         Ok(BalancerReport::of(vec![none_through(self.n_let_through()?)], began))
     }
 
-    /// To how many nodes so many connections go.
+    /// Opens `n` connections and returns how many distinct nodes they reach.
     ///
     /// # Errors
     /// If the clients' namespace cannot be entered.
@@ -170,12 +167,12 @@ impl BalancerProbe {
         Ok(nodes.len())
     }
 
-    /// Proves that the balancer went from one state to another; `standing` was made before it did.
-    /// `refill` uses up ports that came back: a connection that was ending when they were used up
-    /// keeps its own for a second or two more.
+    /// Verifies the transition from `before` to `now`, using a connection `established` before it.
+    /// `refill` occupies freed ports, since a closing connection holds its port for another second
+    /// or two.
     ///
     /// # Errors
-    /// If the clients' namespace cannot be entered, and those of `refill`.
+    /// If the clients' namespace cannot be entered, or `refill` fails.
     pub fn prove(
         &self,
         (before, now): (BalancerTrouble, BalancerTrouble),
@@ -200,7 +197,8 @@ impl BalancerProbe {
         seen.push(if now.no_ports {
             let mut n_through = self.n_let_through()?;
             while n_through > 0 && !limit.is_over() {
-                // Few tries: each takes a port for a while, and must not be what uses them up.
+                // Retry slowly: each attempt holds a port for a while, and must not itself exhaust
+                // them.
                 std::thread::sleep(SILENCE);
                 refill()?;
                 n_through = self.n_let_through()?;
@@ -217,9 +215,9 @@ impl BalancerProbe {
         Ok(BalancerReport::of(seen, began))
     }
 
-    /// One try to connect.
+    /// Makes one connection attempt and accepts its server end.
     fn connect(&self, limit: &Patience, try_for: Duration) -> Result<Option<Through>> {
-        // What waits from an earlier try is not the answer to this one.
+        // Discard connections left over from earlier attempts.
         while self.accepted().is_some() {}
         let address = SocketAddr::from((self.address, PROBE_PORT));
         let namespace = netns::open(&self.clients.namespace)?;
@@ -247,7 +245,7 @@ impl BalancerProbe {
 }
 
 impl Through {
-    /// Whether what the client sends arrives.
+    /// Returns whether data sent by the client reaches the server.
     fn carries(&mut self, bound: Duration) -> bool {
         let limit = Patience::new(bound);
         if self.client.write_all(b"x").is_err() {
@@ -263,7 +261,7 @@ impl Through {
         false
     }
 
-    /// Whether the client is told that its connection is gone, as soon as it sends.
+    /// Returns whether the client gets a connection reset when it sends data.
     fn is_reset(&mut self, bound: Duration) -> bool {
         let limit = Patience::new(bound);
         while !limit.is_over() {

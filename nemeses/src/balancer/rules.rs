@@ -1,5 +1,5 @@
-//! The NAT of the balancer, by whichever iptables works: the same tables as the cuts', so that the
-//! two variants never meet in one namespace.
+//! The load balancer's NAT rules, installed with the first iptables variant that works. Partitions
+//! use the same variant, so legacy and nft tables never mix in one namespace.
 
 use std::fmt::Write;
 use std::net::Ipv4Addr;
@@ -10,11 +10,10 @@ use super::{FIRST_PORT, N_PORTS, PROBE_PORT, Setup};
 use crate::program::{find, run};
 use crate::{Error, Result};
 
-/// A commit takes 3 ms; a loaded machine may need a hundred times that.
+/// Timeout of `iptables-restore`. A commit takes 3 ms, but a hundred times that under load.
 const PROGRAM_LIMIT: Duration = Duration::from_secs(5);
 const CHAIN: &str = "SQUALL-LB";
-/// Probes have turns of their own, so that as many of them as there are nodes meet every node,
-/// whatever clients do meanwhile.
+/// A separate round-robin chain, so that n probes reach all n nodes whatever the clients do.
 const PROBES_CHAIN: &str = "SQUALL-LB-PROBES";
 
 /// Installs the rules in the calling thread's namespace.
@@ -22,17 +21,17 @@ pub(super) fn install(setup: &Setup, folders: &[PathBuf]) -> Result<()> {
     commit_by_any(&table(setup), folders)
 }
 
-/// Gives new connections of clients to these nodes alone. Without any they are refused.
+/// Routes new client connections only to `nodes`. With no nodes, they are refused.
 pub(super) fn serve(nodes: &[Ipv4Addr], folders: &[PathBuf]) -> Result<()> {
-    // Naming a chain empties it, and all of it is one change.
+    // Declaring a chain flushes it, and the whole update is atomic.
     let text = format!("*nat\n:{CHAIN} - [0:0]\n{}COMMIT\n", turns(CHAIN, nodes));
     commit_by_any(&text, folders)
 }
 
-/// By the first program that works, which is the same one each time.
+/// Commits `table` with the first `iptables-restore` variant that works, which never changes.
 fn commit_by_any(table: &str, folders: &[PathBuf]) -> Result<()> {
     let mut refused = Vec::new();
-    // The plain program is whichever variant the machine prefers.
+    // Plain `iptables-restore` is whichever variant the machine prefers.
     for name in ["iptables-legacy-restore", "iptables-nft-restore", "iptables-restore"] {
         let Some(program) = find(name, folders) else { continue };
         match commit(&program, table) {
@@ -54,8 +53,8 @@ fn commit(program: &Path, table: &str) -> Result<()> {
     run(program, &["--noflush", "-w", "3"], table, PROGRAM_LIMIT).map(drop)
 }
 
-/// Of n nodes the first takes every n-th connection, the next every (n-1)-th of the rest, and so
-/// on.
+/// Builds round-robin DNAT rules: of n nodes, the first takes every n-th connection, the second
+/// every (n-1)-th of the rest, and so on.
 fn turns(chain: &str, nodes: &[Ipv4Addr]) -> String {
     let rule = |(place, node): (usize, &Ipv4Addr)| {
         let left = nodes.len() - place;

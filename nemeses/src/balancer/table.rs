@@ -1,6 +1,6 @@
-//! Proof of what the balancer does by its flow table: where other faults cut every node off from
-//! the clients no connection shows anything, and how many ports came back while they were to be
-//! used up only the table knows.
+//! Verifies the load balancer's state from its conntrack table. Test connections show nothing if
+//! other faults partition every node from the clients, and only the table shows how many ports were
+//! freed during port exhaustion.
 
 use std::os::fd::AsFd;
 use std::time::Instant;
@@ -11,11 +11,11 @@ use crate::effect::Bound;
 use crate::{Result, netns};
 
 impl Balancer {
-    /// Looks whether this is what is wrong with the balancer: all ports are used up that are to be,
-    /// or none is.
+    /// Checks in the conntrack table that no port is free during exhaustion, and that no dummy flow
+    /// remains otherwise.
     ///
     /// # Errors
-    /// If the flow table cannot be read.
+    /// If the conntrack table cannot be read.
     pub fn look_up(&self, now: BalancerTrouble) -> Result<BalancerReport> {
         let began = Instant::now();
         let fillers = self.fillers();
@@ -41,16 +41,19 @@ impl Balancer {
         Ok(BalancerReport::of(vec![seen], began))
     }
 
-    /// Proves that the ports that were used up are so still, for whoever calls [`Balancer::refill`]
-    /// again and again: since its last call no more came back than standing connections can have
-    /// given back, and no new connection is let through; without a probe the flow table shows that.
+    /// Verifies that port exhaustion still holds, given periodic calls to
+    /// [`LoadBalancer::reoccupy_ports`].
+    ///
+    /// Since the last call, no more ports may have been freed than closing connections explain, and
+    /// no new connection may be forwarded. Without a probe, the conntrack table is checked instead.
     ///
     /// # Errors
-    /// If the flow table cannot be read or changed, and those of the probe.
+    /// If the conntrack table cannot be read or changed, or the probe fails.
     pub fn prove_still_exhausted(&self, probe: Option<&BalancerProbe>) -> Result<BalancerReport> {
         let began = Instant::now();
         let n_back = self.refill()? as u64;
-        // Fewer clients than ports: a node whose ports are all free again, and its probe's, shows.
+        // Clients hold fewer than `N_PORTS` ports, so freeing all of a node's ports exceeds this
+        // bound.
         let mut seen = vec![Bound::new(
             "ports that became free since Squall last occupied all free ports",
             n_back,
@@ -60,7 +63,7 @@ impl Balancer {
             Some(probe) => {
                 let mut report = probe.prove_exhausted()?;
                 if !report.ok {
-                    // One may have come back in this very moment.
+                    // A port may have been freed just now.
                     self.refill()?;
                     report = probe.prove_exhausted()?;
                 }

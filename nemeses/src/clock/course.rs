@@ -1,10 +1,10 @@
-//! How a clock goes on when faults come and go: what drifts, turns or stands is not begun anew
-//! because an offset changes.
+//! Tracks a node's clock as faults start and end. Changing only the offset does not restart a
+//! drift, strobe or freeze.
 
 use super::skew::Skew;
 use super::slot::Slot;
 
-/// A node's clock over time. By default it is right.
+/// A node's current skew and the time since which it has run. The default is a correct clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Course {
     skew: Skew,
@@ -12,21 +12,21 @@ pub struct Course {
 }
 
 impl Course {
-    /// What it is like now.
+    /// Returns the skew currently in effect.
     #[must_use]
     pub fn skew(&self) -> &Skew {
         &self.skew
     }
 
-    /// What it shows, at any true time until it is set again.
+    /// Returns the parameters that map true time to this clock's time until the next change.
     #[must_use]
     pub fn slot(&self) -> Slot {
         self.slot
     }
 
-    /// The course after the clock is set at the true time `now_ns`, in ns since 1970. What drifted,
-    /// turned or stood and still does goes on where it is; whatever is changed in how it runs
-    /// begins anew.
+    /// Returns the trajectory after applying `skew` at true time `now_ns` (since the Unix epoch).
+    /// Drift, strobe and freeze continue if none of them changed, and otherwise restart from
+    /// `now_ns`.
     #[must_use]
     pub fn set(&self, skew: &Skew, now_ns: i64) -> Course {
         let base_ns = if skew.runs_as(&self.skew) { self.slot.base_ns } else { now_ns };

@@ -1,4 +1,4 @@
-//! Machines for which the redirect is not written: it says so.
+//! Stub of the clock redirect for architectures other than x86-64, where it is unsupported.
 
 use std::io;
 use std::path::Path;
@@ -10,24 +10,24 @@ use nix::sys::wait::WaitStatus;
 use super::past::Past;
 use crate::{Error, Result};
 
-/// Has nobody to follow here.
+/// A stub tracer; no process is ever traced on this architecture.
 #[derive(Debug)]
 pub struct Follower(());
 
 impl Follower {
-    /// Leaves every status alone.
+    /// Ignores the wait status.
     ///
     /// # Errors
-    /// None here.
+    /// Never on this architecture.
     pub fn heed(&self, _status: &WaitStatus) -> Result<()> {
         Ok(())
     }
 }
 
-/// Whether clocks can be redirected on this kind of machine.
+/// Checks whether clocks can be redirected on this architecture.
 ///
 /// # Errors
-/// Always here: why not.
+/// Always; the message names the supported architecture.
 pub fn supported() -> Result<()> {
     Err(Error::Unusable(format!(
         "clock faults need {}; the vDSO redirect does not support {}",
@@ -36,10 +36,10 @@ pub fn supported() -> Result<()> {
     )))
 }
 
-/// Refuses.
+/// Fails without starting the command, because this architecture is unsupported.
 ///
 /// # Errors
-/// Always here: nothing of the command runs.
+/// Always.
 pub fn spawn(
     _command: &mut Command,
     _page: &Path,
@@ -48,10 +48,10 @@ pub fn spawn(
     supported().map(|()| unreachable!("it is not supported"))
 }
 
-/// Refuses.
+/// Fails without tracing anything, because this architecture is unsupported.
 ///
 /// # Errors
-/// Always here.
+/// Always.
 pub fn count_past(_init_pid: u32, _page: &Path, _window: Duration) -> Result<Past> {
     supported().map(|()| Past::default())
 }

@@ -1,34 +1,31 @@
-//! The wall clock of a node: moved while the node runs, for any x86-64 program, without touching
-//! the host's.
+//! Skews a node's wall clock at run time, for any x86-64 program, without changing the host's
+//! clock.
 //!
 //! Programs read the time through the vDSO, a small library that the kernel maps into every
-//! process. At the moment a node's program begins (the exec stop of ptrace(2)) its vDSO is made to
-//! lead to a routine of ours, which asks the vDSO's own code and adds what a page of parameters
-//! says. Then the process is let go. All processes of a node share the page, so a change is one
-//! store into a file.
+//! process. At a node's exec stop (ptrace(2)), Squall patches the vDSO to jump to a routine that
+//! calls the original code and adds an offset from a shared page, and then detaches. All processes
+//! of a node map that page, so a single write changes their clocks.
 //!
-//! **The main decision: the redirect is installed at birth.** Nothing has been looked up and no
-//! thread stands in the way yet, and static programs are reached as well as dynamic ones. **The
-//! ones not taken:** `LD_PRELOAD` (libfaketime) does not reach static Go and costs some 400 ns for
-//! each reading; patching the code of a running process (Chaos Mesh) has to stop all its threads
-//! and misses processes that are started later.
+//! Patching at exec is safe, because no symbol has been resolved and no other thread exists yet,
+//! and it works for static binaries. `LD_PRELOAD` (libfaketime) misses static Go programs and costs
+//! about 400 ns per read. Patching a running process (Chaos Mesh) has to stop all its threads and
+//! misses processes that start later.
 //!
-//! **Only clocks that show the time of day are moved**: CLOCK_REALTIME, its coarse form, and
-//! CLOCK_TAI. CLOCK_MONOTONIC never is: the C and Rust libraries hand absolute deadlines on it to
-//! the kernel, which compares them with the true one, so that a wait of 300 ms took 3.3 s once that
-//! clock was moved by 3 s. No real machine does that. What may differ between nodes is where that
-//! clock began; a time namespace gives each node its own beginning at birth.
+//! Only wall clocks are skewed: `CLOCK_REALTIME`, its coarse variant and `CLOCK_TAI`.
+//! `CLOCK_MONOTONIC` is not, because the C and Rust libraries pass absolute deadlines on it to the
+//! kernel, which compares them with the true clock: a 3 s skew turns a 300 ms wait into 3.3 s,
+//! unlike on any real machine. Instead, a time namespace gives each node its own monotonic origin.
 //!
-//! What the redirect cannot reach: programs that ask the kernel directly, which [`count_past`]
-//! tells, and stamps that the kernel itself makes (of files, of datagrams). Deadlines on the moved
-//! clock are handled by [`syscalls`](crate::syscalls).
+//! The redirect misses direct system calls, which [`count_bypasses`] detects, and timestamps that
+//! the kernel makes for files and datagrams. [`syscalls`](crate::syscalls) handles deadlines on the
+//! skewed clock.
 //!
-//! - [`Skew`]: what should be wrong with a clock, plain data
-//! - [`Course`], [`Slot`]: what such a clock shows over time, and [`Look`], what a reading of it
-//!   proves
-//! - [`Page`]: the parameters that a node's processes share
-//! - [`spawn`], [`Follower`]: the redirect, at the exec stop
-//! - [`count_past`]: who reads the clock past it
+//! - [`ClockSkew`]: the desired skew, as plain data
+//! - [`ClockTrajectory`], [`ClockParams`]: the skewed time as a function of the true time
+//! - [`ReadingVerdict`]: the conclusion drawn from one clock reading
+//! - [`ClockPage`]: the parameters that a node's processes share
+//! - [`spawn`], [`LauncherTracer`]: installing the redirect at the exec stop
+//! - [`count_bypasses`]: detecting clock reads that bypass the redirect
 
 mod course;
 mod page;

@@ -1,12 +1,12 @@
-//! The parameters that all processes of a node share: a small file that they have mapped.
+//! The clock parameters of a node, in a small file that all its processes map.
 //!
-//! Two slots, and a number that says which one counts. The writer fills the other slot and then
-//! stores the number: one store brings a skew into force, and a reader that saw the number change
-//! reads again. So no reader ever waits for the writer, not even for one that died half way (the
-//! kernel's `seqcount_latch`).
+//! The file holds two slots and a sequence number that selects the active one, like the kernel's
+//! `seqcount_latch`. The writer fills the inactive slot and then increments the number; a reader
+//! that sees the number change retries. Readers therefore never block, even if the writer dies
+//! half-way.
 //!
-//! The harness writes with `pwrite`, which reaches the same page of memory as a mapping and needs
-//! no unsafe code. On x86-64 stores are seen in their order.
+//! The harness writes with `pwrite`, which reaches the same memory as the mappings without unsafe
+//! code. x86-64 makes stores visible in program order.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -21,13 +21,13 @@ use super::skew::Skew;
 use super::slot::{SLOT_BYTES, Slot};
 use crate::{Error, Result};
 
-/// Size of a page of memory on x86-64.
+/// Size of a memory page on x86-64.
 pub(super) const PAGE_BYTES: u64 = 4096;
 const MAGIC: &[u8; 8] = b"sqclock1";
 const INDEX_AT: u64 = 8;
 const SLOTS_AT: u64 = 64;
 
-/// The clock of a node, as its processes see it; exists as long as its file.
+/// The writer's handle to the shared file that controls a node's wall clock.
 #[derive(Debug)]
 pub struct Page {
     file: File,
@@ -36,29 +36,29 @@ pub struct Page {
     course: Course,
 }
 
-/// A change of a node's clock.
+/// The record of one change to a node's clock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Set {
-    /// What the clock is like since then.
+    /// The skew in effect after the change.
     pub skew: Skew,
-    /// How long it took, in ns.
+    /// Time taken to apply the change, in nanoseconds.
     pub duration_ns: u64,
 }
 
 impl Page {
-    /// Makes the file, with a clock that is right. Best on a file system in memory: a page of a
-    /// real disk is written back now and then.
+    /// Creates the file with no skew. Prefer a tmpfs: on a real disk the page is subject to
+    /// writeback.
     ///
     /// # Errors
-    /// If it exists, or cannot be made.
+    /// If the file exists or cannot be created.
     pub fn create(path: &Path) -> Result<Page> {
         let fail = || format!("create the shared clock file {}", path.display());
         let file = OpenOptions::new()
             .read(true)
             .write(true)
             .create_new(true)
-            // Nodes read it, whoever they run as.
+            // Nodes must be able to read the file under any user ID.
             .mode(0o644)
             .open(path)
             .map_err(Error::system(fail()))?;
@@ -67,20 +67,20 @@ impl Page {
         Ok(Page { file, path: path.to_owned(), index: 0, course: Course::default() })
     }
 
-    /// Where it lies.
+    /// Returns the path of the shared file.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// What is in force.
+    /// Returns the skew currently in effect.
     #[must_use]
     pub fn skew(&self) -> &Skew {
         self.course.skew()
     }
 
-    /// Makes the clock be as `skew` says, from now on, for all processes of the node at once; as
-    /// [`Course::set`] goes on from one to another.
+    /// Applies `skew` atomically to all processes of the node, continuing from the previous skew as
+    /// [`ClockTrajectory::with_skew`] does.
     ///
     /// # Errors
     /// If the file cannot be written.
@@ -95,13 +95,13 @@ impl Page {
         Ok(Set { skew: skew.clone(), duration_ns })
     }
 
-    /// The course of the node's clock.
+    /// Returns the clock parameters currently in effect.
     #[must_use]
     pub fn slot(&self) -> Slot {
         self.course.slot()
     }
 
-    /// What the node's clock shows when the true one shows `true_ns`, in ns since 1970.
+    /// Returns the node's time at true time `true_ns`, both in ns since the Unix epoch.
     #[must_use]
     pub fn shows(&self, true_ns: i64) -> i64 {
         self.course.slot().shows(true_ns)
@@ -113,7 +113,7 @@ impl Page {
     }
 }
 
-/// The slot that is in force in a page's file.
+/// Reads the active parameters from a clock page file, retrying if they change meanwhile.
 pub(crate) fn read_slot(page: &File) -> Option<Slot> {
     let index = || {
         let mut bytes = [0; 4];
@@ -132,7 +132,7 @@ fn slot_at(index: u32) -> u64 {
     SLOTS_AT + u64::from(index % 2) * SLOT_BYTES as u64
 }
 
-/// The true wall clock, in ns since 1970. Only for a process that is not redirected itself.
+/// Returns the true time in ns since the Unix epoch. The caller's own clock must not be redirected.
 #[must_use]
 pub fn true_ns() -> i64 {
     let now = clock_gettime(ClockId::Realtime);

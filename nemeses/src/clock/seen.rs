@@ -1,27 +1,27 @@
-//! What a node's wall clock was seen to show, and what that proves.
+//! Readings of a node's wall clock, used as evidence that a clock fault took effect or was healed.
 //!
-//! A reading is worth something only together with two readings of the true clock around it: a late
-//! answer must not be taken for a clock that is behind, nor one in whole seconds for one that is
-//! right.
+//! Each reading is bracketed by two readings of the true clock and has a resolution. Otherwise a
+//! slow response would look like a clock that is behind, and a reading in whole seconds like a
+//! correct one.
 
 use serde::{Deserialize, Serialize};
 
-/// One reading of a node's clock. All times in ns since 1970.
+/// One reading of a node's clock. Timestamps are in nanoseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reading {
-    /// What it showed.
+    /// The time that the node's clock showed.
     pub shown_ns: i64,
-    /// The true time before it was read.
+    /// The true time just before the reading.
     pub not_before_ns: i64,
-    /// The true time after it was read.
+    /// The true time just after the reading.
     pub not_after_ns: i64,
-    /// What is shown is cut down to a multiple of this.
+    /// The reading's resolution: `shown_ns` is rounded down to a multiple of it.
     pub grain_ns: i64,
 }
 
 impl Reading {
-    /// By how much the clock was off, in us; it is certain to half of what the reading took and its
-    /// grain.
+    /// Returns the clock's estimated offset in microseconds. The uncertainty is half of the
+    /// reading's duration plus half of its resolution.
     #[must_use]
     pub fn off_us(&self) -> i64 {
         let true_ns = self.not_before_ns + (self.not_after_ns - self.not_before_ns) / 2;
@@ -29,48 +29,46 @@ impl Reading {
     }
 }
 
-/// What a reading proves of a clock.
+/// The conclusion drawn from comparing a clock reading with the expected skew.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Look {
-    /// It is not as it should be.
+    /// The reading contradicts the expected skew.
     Unlike,
-    /// It is as it should be, and may as well be right: the skew is smaller than the reading is
-    /// wide, or there is none.
+    /// The reading fits both the expected skew and a correct clock: the skew is zero, or smaller
+    /// than the reading's uncertainty.
     PerhapsRight,
-    /// It is as it should be, and certainly wrong.
+    /// The reading fits the expected skew and rules out a correct clock.
     Wrong,
 }
 
-/// Whose clock was read.
+/// The process whose clock was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum By {
-    /// The node's own, as it answered.
+    /// The node itself reported its time.
     Node,
-    /// That of a program of ours, redirected by the same page: what the node itself reads is not
-    /// seen.
+    /// A helper process that uses the same clock page; the node's own reads are not observed.
     Proxy,
 }
 
-/// The proof of a clock fault, or of its heal.
+/// The evidence that a clock fault took effect or was healed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Seen {
-    /// Whether the clock was seen to be as it should be; after an injection, also that it was
-    /// certainly wrong.
+    /// Whether the clock matched the expected skew and, after an injection, was provably off.
     pub ok: bool,
-    /// The node.
+    /// Name of the node whose clock was checked.
     pub node: String,
-    /// Whose clock was read.
+    /// Whether the node itself or a helper process was read.
     pub by: By,
-    /// By how much it was off, the last time it was read, in us.
+    /// The clock's offset at the last reading, in microseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub off_us: Option<i64>,
-    /// How often it was read.
+    /// Number of readings taken.
     pub looks: u32,
-    /// From the first reading to the proof, in microseconds.
+    /// Time from the first reading to the conclusion, in microseconds.
     pub duration_us: u64,
-    /// Why it is no proof, or why the node's own answer was none.
+    /// Why the verification failed, or why the node's own reading was insufficient.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }

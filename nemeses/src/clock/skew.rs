@@ -1,32 +1,31 @@
-//! What should be wrong with the wall clock of one node: plain data.
+//! The desired skew of one node's wall clock, as plain data.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::compose::Compose;
 
-/// Ten years: beyond it a clock says nothing new, and sums of some faults stay within 64 bits of
-/// nanoseconds.
+/// Ten years. Larger offsets test nothing new, and a sum of a few still fits in 64-bit nanoseconds.
 const OFFSET_MS_MAX: i64 = 10 * 365 * 24 * 3_600_000;
-/// A clock that runs twice as fast, or (just not) stands: more than any real one is off.
+/// Allows rates from almost stopped to double speed, far beyond any real clock's drift.
 const DRIFT_PPM_MAX: i64 = 1_000_000;
-/// An hour: a strobe that turns more rarely is a jump.
+/// One hour; a strobe with a longer period is effectively a jump.
 const PERIOD_MS_MAX: u32 = 3_600_000;
 
-/// How a node's wall clock differs from the true one; by default not at all.
+/// The deviation of a node's wall clock from the true time. The default is no deviation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Skew {
-    /// Ahead (or, negative, behind) by so much, in ms.
+    /// Fixed offset in milliseconds; negative if the clock is behind.
     #[serde(skip_serializing_if = "is_zero")]
     pub offset_ms: i64,
-    /// Gains (or loses) so many microseconds in each true second, from the moment it is set.
+    /// Microseconds gained per true second since the skew was applied; negative for a slow clock.
     #[serde(skip_serializing_if = "is_zero")]
     pub drift_ppm: i64,
-    /// Jumps to and fro.
+    /// An additional offset that is switched on and off periodically.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub strobe: Option<Strobe>,
-    /// Stands still from the moment it is set. Nothing drifts then, but a strobe goes on.
+    /// Whether the clock stops when the skew is applied. This overrides drift, but not a strobe.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub frozen: bool,
 }
@@ -41,8 +40,7 @@ pub struct Strobe {
     pub period_ms: u32,
 }
 
-/// Offsets and drifts add up, within their limits; a clock that one of them freezes stands; and of
-/// two strobes the later one has it.
+/// Offsets and drifts add up within their limits, any freeze applies, and the later strobe wins.
 impl Compose for Skew {
     fn and(&mut self, other: &Skew) {
         self.offset_ms =
@@ -59,16 +57,16 @@ fn is_zero(value: &i64) -> bool {
 }
 
 impl Skew {
-    /// Whether the clock is right.
+    /// Returns whether the skew has no effect.
     #[must_use]
     pub fn is_none(&self) -> bool {
         *self == Skew::default()
     }
 
-    /// Checks a skew that a person wrote.
+    /// Checks that a user-supplied skew is within range and has an effect.
     ///
     /// # Errors
-    /// Names the value at fault.
+    /// A message that names the invalid value.
     pub fn validate(&self) -> Result<(), String> {
         let strobe = self.strobe.unwrap_or(Strobe { offset_ms: 1, period_ms: 1 });
         let offset = [self.offset_ms, strobe.offset_ms]
@@ -95,8 +93,8 @@ impl Skew {
         }
     }
 
-    /// Whether two skews run alike but for a fixed offset, so that what has drifted, or stands,
-    /// need not begin anew.
+    /// Returns whether two skews differ only in their offset, so that a drift or freeze can
+    /// continue.
     pub(super) fn runs_as(&self, other: &Skew) -> bool {
         (self.drift_ppm, self.strobe, self.frozen) == (other.drift_ppm, other.strobe, other.frozen)
     }

@@ -1,32 +1,33 @@
-//! One set of parameters as the redirected processes read it, and what a clock shows under it.
+//! The clock parameters in the form that redirected processes read, and the skewed time they yield.
 //!
-//! `redirect/routine.s` does in machine code what [`Slot::shows`] says; a test holds them together.
+//! `redirect/routine.s` implements [`ClockParams::skewed_time_ns`] in machine code; a test checks
+//! that they agree.
 
 use super::seen::{Look, Reading};
 use super::skew::Skew;
 
-/// Bytes between two slots of a page.
+/// Size of one parameter slot in the clock page.
 pub(super) const SLOT_BYTES: usize = 64;
 
-/// The course of a clock: `true + offset + drift since base`, with a second offset for the odd
-/// phases of a strobe. By default it is right.
+/// The parameters of a skewed clock, which shows `true + offset + drift since base`, with a second
+/// offset in the odd phases of a strobe. The default is a correct clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Slot {
-    /// The true time at which drift and strobe began, in ns since 1970.
+    /// The true time at which drift and strobe began, in ns since the Unix epoch.
     pub(super) base_ns: i64,
-    /// Offset in even phases, in ns.
+    /// Offset during even strobe phases, or always if there is no strobe.
     pub(super) offset_ns: i64,
-    /// Offset in odd phases, in ns.
+    /// Offset during odd strobe phases.
     pub(super) offset_odd_ns: i64,
-    /// Nanoseconds gained in each, with 32 bits after the point; exactly -1 for a clock that
-    /// stands.
+    /// Nanoseconds gained per nanosecond, with 32 fractional bits; exactly -1 for a frozen clock.
     pub(super) drift_q32: i64,
-    /// Strobe phases in a nanosecond, with 64 bits after the point; 0 without a strobe.
+    /// Strobe phases per nanosecond, with 64 fractional bits; 0 without a strobe.
     pub(super) phases_q64: u64,
 }
 
 impl Slot {
-    /// The parameters of a skew that drifts, turns or stands since the true time `base_ns`.
+    /// Computes the parameters for `skew`, with drift, strobe and freeze starting at true time
+    /// `base_ns`.
     #[must_use]
     pub fn new(skew: &Skew, base_ns: i64) -> Slot {
         let offset_ns = skew.offset_ms.saturating_mul(1_000_000);
@@ -41,16 +42,16 @@ impl Slot {
             } else {
                 i64::try_from(drift_q32).expect("a drift of at most 1 has 33 bits")
             },
-            // Odd, so that a coarse clock, which may show a time just before the base, counts as
-            // before the first phase: phase 2^64-1 or so, times an odd number, is even above the
-            // point.
+            // A coarse clock can read just before the base, so the elapsed time wraps to nearly
+            // 2^64. An odd rate maps that to an even phase, as before the strobe began.
             phases_q64: skew
                 .strobe
                 .map_or(0, |strobe| (u64::MAX / (u64::from(strobe.period_ms) * 1_000_000)) | 1),
         }
     }
 
-    /// What a clock shows at the true time `true_ns`, in ns since 1970, as the routine computes it.
+    /// Returns the skewed time at `true_ns`, in ns since the Unix epoch, exactly as the injected
+    /// routine does.
     #[must_use]
     pub fn shows(&self, true_ns: i64) -> i64 {
         let since = true_ns.wrapping_sub(self.base_ns).cast_unsigned();
@@ -59,7 +60,7 @@ impl Slot {
         self.shows_with(offset_ns, true_ns)
     }
 
-    /// What it shows in a phase with this offset. Never less at a later time.
+    /// Returns the skewed time in a phase with this offset. It never decreases as `true_ns` grows.
     fn shows_with(&self, offset_ns: i64, true_ns: i64) -> i64 {
         let since = true_ns.wrapping_sub(self.base_ns);
         let drifted = (i128::from(since) * i128::from(self.drift_q32)) >> 32;
@@ -67,18 +68,18 @@ impl Slot {
         true_ns.wrapping_add(offset_ns).wrapping_add(drifted).max(0)
     }
 
-    /// Whether it is off by the same at all times, so that waiting shows nothing new.
+    /// Returns whether the offset is constant over time, so that later readings add no information.
     #[must_use]
     pub fn is_steady(&self) -> bool {
         self.drift_q32 == 0 && self.phases_q64 == 0
     }
 
-    /// Whether it shows the true time.
+    /// Returns whether the clock shows the true time.
     pub(crate) fn is_right(&self) -> bool {
         self.is_steady() && self.offset_ns == 0
     }
 
-    /// What a reading of the clock proves.
+    /// Compares a reading with these parameters and with the true time.
     #[must_use]
     pub fn look(&self, reading: &Reading) -> Look {
         let (first, last) = (reading.not_before_ns, reading.not_after_ns);
@@ -97,7 +98,7 @@ impl Slot {
         }
     }
 
-    /// As it lies in the page.
+    /// Serialises the parameters in the clock page's layout.
     pub(super) fn bytes(&self) -> [u8; SLOT_BYTES] {
         let mut bytes = [0; SLOT_BYTES];
         let fields = [
@@ -113,7 +114,7 @@ impl Slot {
         bytes
     }
 
-    /// What lies in a page.
+    /// Deserialises the parameters from a slot of the clock page.
     pub(super) fn parse(bytes: &[u8; SLOT_BYTES]) -> Slot {
         let field = |place: usize| {
             let mut field = [0; 8];
@@ -170,7 +171,8 @@ mod tests {
                 Skew { strobe: Some(Strobe { offset_ms: 200, period_ms }), ..Skew::default() };
             let period = i64::from(period_ms) * 1_000_000;
             for phase in [0, 1, 2, 3, 998, 999] {
-                // After a thousand turns the edges may be off by a thousandth of a period.
+                // After a thousand phases, rounding may shift the edges by a thousandth of a
+                // period.
                 for part in [period / 1_000 + 1, period / 2, period - period / 1_000 - 1] {
                     let after = phase * period + part;
                     let off = if phase % 2 == 1 { 200_000_000 } else { 0 };

@@ -1,5 +1,4 @@
-//! What the kernel is told: inodes as it wants them described, folders as it lists them, and
-//! replies.
+//! Builds FUSE replies: inode attributes, directory listings and error results.
 
 use std::ffi::OsString;
 use std::io;
@@ -13,7 +12,7 @@ use super::core::Core;
 use super::hidden::is_probe;
 use super::inode::{Inode, Kind};
 
-/// How long the kernel may believe what we told it: nobody but the kernel changes anything.
+/// How long the kernel may cache entries and attributes; every change goes through the kernel.
 pub(super) const BELIEVED: Duration = Duration::from_secs(3_600);
 
 pub(super) fn listing(core: &Core, dir: u64) -> io::Result<Vec<(u64, FileType, OsString)>> {
@@ -70,7 +69,7 @@ pub(super) fn answer_entry(reply: ReplyEntry, made: io::Result<FileAttr>) {
     }
 }
 
-/// Answers with an extended attribute or a list of names. A `size` of 0 asks for its length.
+/// Replies with an extended attribute or a list of names. A `size` of 0 requests only the length.
 pub(super) fn answer_xattr(reply: ReplyXattr, size: u32, bytes: io::Result<Vec<u8>>) {
     match bytes {
         Ok(bytes) if size == 0 => reply.size(u32::try_from(bytes.len()).unwrap_or(u32::MAX)),

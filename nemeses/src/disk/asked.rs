@@ -1,4 +1,5 @@
-//! How a request is carried out: what is wrong with the disk first, then the core, then the answer.
+//! Executes a FUSE request: applies the active disk faults, runs the operation on the file system,
+//! and sends the reply.
 
 use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
@@ -20,13 +21,13 @@ use super::inode::{Kind, Owner};
 use super::serve::{Caching, Shared};
 use super::trouble::Operation;
 
-/// The requests of one mount.
+/// The FUSE request handler for one mount of a simulated disk.
 pub(super) struct Requests {
     pub(super) shared: Arc<Shared>,
-    /// Of which age of the disk the mount is.
+    /// The disk's power cycle at mount time; requests fail after the next power cut.
     pub(super) age: u64,
     pub(super) caching: Caching,
-    /// What each open directory showed when its reading began.
+    /// Snapshots of the open directories, each taken when reading it began.
     pub(super) listings: Mutex<Listings>,
 }
 
@@ -42,8 +43,8 @@ impl Requests {
         Requests { shared, age, caching, listings: Mutex::default() }
     }
 
-    /// Does an operation on the disk and answers, at once or later, unless something is wrong with
-    /// that.
+    /// Runs `work` and passes its result to `respond`. Active faults may delay or fail the
+    /// operation.
     pub(super) fn on_disk<T: 'static>(
         &self,
         asked_by: &Request,
@@ -54,7 +55,8 @@ impl Requests {
         self.on_disk_after(None, is_of_node(asked_by), asked, work, answer);
     }
 
-    /// The same for what is first asked about, if `act` says what it is and to which file.
+    /// Dispatches an operation that first passes the crash-point gate if `act` names an action and
+    /// a file.
     pub(super) fn on_disk_after<T: 'static>(
         &self,
         act: Option<(Act, PathBuf)>,
@@ -90,7 +92,8 @@ impl Requests {
         self.shared.schedule(trouble.as_ref(), asked.moves, of_node, job);
     }
 
-    /// What the node is about to do to an inode, or to a name in it, if somebody asks.
+    /// Returns the action and path to report to the gate, if the gate is watching the node's
+    /// actions.
     pub(super) fn asked_act(
         &self,
         asked_by: &Request,
@@ -104,7 +107,7 @@ impl Requests {
         match name {
             Some(name) if path == Path::new(".") => Some((act, name.into())),
             Some(name) => Some((act, path.join(name))),
-            // A file without a name does not outlive a crash.
+            // Skip unnamed files, which do not survive a crash anyway.
             None => (!path.as_os_str().is_empty()).then_some((act, path)),
         }
     }
@@ -121,8 +124,8 @@ impl Requests {
         self.shared.when_synced(of_node, Some(ino.0), Box::new(job));
     }
 
-    /// Whether the probe's file does not exist for this request. A probe that runs in the node's own pid
-    /// namespace cannot be told from the node, so nothing is hidden before a probe has come from outside.
+    /// Returns whether to hide the probe's file from this request. A probe inside the node's PID
+    /// namespace looks like the node, so nothing is hidden until a request has come from outside.
     pub(super) fn hides_probe_from(&self, request: &Request) -> bool {
         if !is_of_node(request) {
             self.shared.has_outside_probe.store(true, Ordering::Relaxed);
@@ -130,7 +133,7 @@ impl Requests {
         is_of_node(request) && self.shared.has_outside_probe.load(Ordering::Relaxed)
     }
 
-    /// Names a new inode and answers with it.
+    /// Creates an inode called `name` in `parent` and replies with its entry.
     pub(super) fn make(
         &self,
         (asked_by, owner): (&Request, fuser::Owner),
@@ -149,7 +152,8 @@ impl Requests {
         self.on_disk(asked_by, Asked::new_name(), work, |made| answer_entry(reply, made));
     }
 
-    /// Creates and opens a file, with or without a name, and answers with it.
+    /// Creates and opens a file, which is unnamed (`O_TMPFILE`) if `name` is `None`, and sends the
+    /// reply.
     pub(super) fn create_file(
         &self,
         (asked_by, owner): (&Request, fuser::Owner),
@@ -182,15 +186,15 @@ impl Requests {
     }
 }
 
-/// An operation, as far as what is wrong with the disk matters to it.
+/// The properties of an operation that determine how disk faults affect it.
 #[derive(Clone, Copy)]
 pub(super) struct Asked {
     pub(super) operation: Operation,
-    /// Whether it makes something longer, or new.
+    /// Whether the operation extends a file or creates an entry.
     pub(super) grows: bool,
-    /// How much room it must find on a disk that is packed, in bytes.
+    /// Free space that the operation needs on a nearly full disk.
     pub(super) needs: u64,
-    /// How many bytes it reads or writes.
+    /// Number of bytes read or written.
     pub(super) moves: u64,
 }
 
@@ -207,15 +211,14 @@ impl Asked {
         Asked { moves, ..Asked::of(Operation::Read) }
     }
 
-    /// Old bytes stay until the new ones stand, so that a write needs room even where it replaces
-    /// others.
+    /// Describes a write. Even an overwrite needs free space, as on a copy-on-write file system.
     pub(super) fn to_write(moves: u64, grows: bool) -> Asked {
         Asked { grows, needs: moves.div_ceil(BLOCK) * BLOCK, moves, ..Asked::of(Operation::Write) }
     }
 }
 
-/// Whether a process of the node asks. The kernel gives pids as the mount's own pid namespace has
-/// them, and to whoever is not in it 0.
+/// Returns whether the request comes from one of the node's processes. The kernel reports PID 0 for
+/// processes outside the mount's PID namespace.
 pub(super) fn is_of_node(request: &Request) -> bool {
     request.pid() != 0
 }

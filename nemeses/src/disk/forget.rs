@@ -1,9 +1,8 @@
-//! What the kernel may not believe any more: pages of its cache whose bytes have changed on the
-//! disk behind its back.
+//! Invalidates pages in the kernel's cache whose data was corrupted on the disk.
 //!
-//! The kernel waits for a page that a write holds until we have answered that write. So what an
-//! answer depends on never asks it to forget: neither the thread that serves the mount, nor the one
-//! that answers late, nor anybody who holds the core.
+//! Invalidation blocks on a page that a write has locked until that write gets its reply. To avoid
+//! a deadlock, it must never run on the FUSE thread, on the thread for delayed replies, or under
+//! the file system's lock.
 
 use std::io;
 use std::sync::mpsc::{self, Sender};
@@ -14,14 +13,14 @@ use fuser::{INodeNo, Notifier};
 
 use super::core::Stale;
 
-/// The kernel's cache of the mount that is served now, if one is.
+/// Invalidates the kernel's page cache for the current mount, if there is one.
 pub(super) struct Forgets {
     mount: Arc<Mutex<Option<Notifier>>>,
     soon: Sender<Stale>,
 }
 
 impl Forgets {
-    /// Starts the thread that asks the kernel; it ends with this value.
+    /// Starts the background invalidation thread, which exits when the returned value is dropped.
     pub(super) fn start() -> io::Result<Forgets> {
         let mount: Arc<Mutex<Option<Notifier>>> = Arc::default();
         let (soon, asked) = mpsc::channel::<Stale>();
@@ -34,20 +33,20 @@ impl Forgets {
         Ok(Forgets { mount, soon })
     }
 
-    /// This is the mount from now on.
+    /// Sets the notifier of the current mount; `None` after unmounting.
     pub(super) fn serve(&self, mount: Option<Notifier>) {
         *self.mount.lock().unwrap_or_else(PoisonError::into_inner) = mount;
     }
 
-    /// Returns when the kernel has forgotten.
+    /// Invalidates the ranges and waits for the kernel to finish.
     pub(super) fn now(&self, stale: &[Stale]) {
         stale.iter().for_each(|stale| forget(&self.mount, stale));
     }
 
-    /// Has the kernel forget after what it waits for.
+    /// Queues the ranges for the background thread; safe to call while a reply is pending.
     pub(super) fn soon(&self, stale: &[Stale]) {
         for stale in stale {
-            // The thread lives as long as this value.
+            // Sending cannot fail, because the thread lives as long as `self`.
             let _ = self.soon.send(*stale);
         }
     }
@@ -57,7 +56,7 @@ fn forget(mount: &Mutex<Option<Notifier>>, stale: &Stale) {
     let mount = mount.lock().unwrap_or_else(PoisonError::into_inner).clone();
     let (offset, count) = (i64::try_from(stale.offset), i64::try_from(stale.count));
     if let (Some(mount), Ok(offset), Ok(count)) = (mount, offset, count) {
-        // A kernel that knows no such inode, or whose mount is gone, has nothing to forget.
+        // Ignore errors: an unknown inode or a closed mount has no cached pages.
         let _ = mount.inval_inode(INodeNo(stale.ino), offset, count);
     }
 }

@@ -1,8 +1,8 @@
-//! Operations that wait: for a moment, on a slow disk, or until somebody lets them go, where a
-//! trigger holds an fsync.
+//! Delays disk operations, either for a fixed time on a slow disk, or until released when a trigger
+//! holds an fsync.
 //!
-//! No thread of the file system ever waits: what has to is put aside as a job, with its answer in
-//! it. So a held fsync of one file stops nothing but who asked for it.
+//! No file system thread ever blocks. A waiting operation is stored as a job that includes its
+//! reply, so a held fsync stalls only its caller.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -13,40 +13,40 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// What is left to do of an operation.
+/// The remaining work of a deferred operation, including its reply.
 pub(super) type Job = Box<dyn FnOnce() + Send>;
 
-/// What a node is about to do to a file.
+/// A file operation that a node is about to perform.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Act {
-    /// Make it durable.
+    /// Sync the file.
     Sync,
-    /// Write to it.
+    /// Write to the file.
     Write,
-    /// Give it another name; the path is the new one.
+    /// Rename the file; the reported path is the new one.
     Rename,
-    /// Take its name away.
+    /// Unlink the file.
     Remove,
 }
 
-/// Says of what is about to begin whether it is to be held. It gets the file's path below the mount, if
-/// it wants names.
+/// Decides whether to hold an operation. The path is relative to the mount point, and may be empty
+/// if the scope does not include paths.
 pub(super) type Asker = Arc<dyn Fn(Act, &Path) -> bool + Send + Sync>;
 
-/// What an asker is asked about.
+/// The operations that a hold predicate is called for.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Wants {
-    /// Syncs, of whichever file.
+    /// Syncs only, without looking up their paths.
     #[default]
     Syncs,
-    /// Syncs, with the names of their files.
+    /// Syncs only, with their paths.
     Names,
-    /// Every [`Act`], with names.
+    /// Every [`FileAction`], with its path.
     Acts,
 }
 
-/// Holds fsyncs, and for an asker that wants them also writes and changes of names.
+/// Holds fsyncs until they are released, and optionally writes, renames and unlinks too.
 #[derive(Default)]
 pub(super) struct Gate {
     state: Mutex<State>,
@@ -55,15 +55,15 @@ pub(super) struct Gate {
 
 #[derive(Default)]
 struct State {
-    /// How many more syncs pass before one is held; `None` while nobody holds any.
+    /// Number of syncs to let through before holding starts; `None` if no hold is armed.
     to_pass: Option<u64>,
-    /// Asked of every sync that would pass.
+    /// Called for each operation in scope while no hold is armed.
     asker: Option<Asker>,
     wants: Wants,
     held: Vec<(Act, Job)>,
-    /// Whether the kernel may keep the top folder locked for one of them.
+    /// Whether a held operation may keep the root directory locked in the kernel.
     locks_folder: bool,
-    /// All syncs there have been.
+    /// Total number of syncs requested.
     seen: u64,
 }
 
@@ -72,35 +72,36 @@ impl Gate {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Holds the `nth` sync from now (the next is the first) and every later one.
+    /// Holds the `nth` sync from now (1 is the next) and all later ones.
     pub(super) fn hold(&self, nth: u64) {
         self.state().to_pass = Some(nth.saturating_sub(1));
     }
 
-    /// Has every sync from now on asked about; one that is to be held is, and every later one.
+    /// Installs a predicate. The first operation that it selects is held, and so are all later
+    /// ones.
     pub(super) fn ask(&self, asker: Asker, wants: Wants) {
         let mut state = self.state();
         (state.asker, state.wants) = (Some(asker), wants);
     }
 
-    /// What the asker is asked about.
+    /// Returns the operations that the predicate is called for.
     pub(super) fn wants(&self) -> Wants {
         self.state().wants
     }
 
-    /// Whether something is held for which the kernel may keep the top folder locked.
+    /// Returns whether a held operation may keep the root directory locked in the kernel.
     pub(super) fn locks_folder(&self) -> bool {
         self.state().locks_folder
     }
 
-    /// Whether a sync is held, waiting up to `bound` for one.
+    /// Waits up to `timeout` for an operation to be held, and returns whether one is.
     pub(super) fn wait_held(&self, bound: Duration) -> bool {
         let waited =
             self.arrived.wait_timeout_while(self.state(), bound, |state| state.held.is_empty());
         !waited.unwrap_or_else(PoisonError::into_inner).0.held.is_empty()
     }
 
-    /// Lets go what is held and holds no more; says how many there were.
+    /// Stops holding, runs the held operations, and returns their number.
     pub(super) fn release(&self) -> usize {
         let held = self.take();
         let n_held = held.len();
@@ -108,12 +109,12 @@ impl Gate {
         n_held
     }
 
-    /// Lets held syncs go, and ends all else without doing it: its process was killed before it.
+    /// Runs the held syncs and discards the other held operations, whose process was killed first.
     pub(super) fn release_syncs(&self) {
         self.take().into_iter().filter(|(act, _)| *act == Act::Sync).for_each(|(_, job)| job());
     }
 
-    /// Ends what is held without doing it, as a power cut does.
+    /// Discards all held operations, as a power cut does.
     pub(super) fn abandon(&self) {
         drop(self.take());
     }
@@ -124,12 +125,12 @@ impl Gate {
         std::mem::take(&mut state.held)
     }
 
-    /// How many syncs there have been.
+    /// Returns the total number of syncs requested.
     pub(super) fn seen(&self) -> u64 {
         self.state().seen
     }
 
-    /// Does something to a file, or puts it aside.
+    /// Runs `job` now, or holds it if the gate is closed.
     pub(super) fn pass(&self, act: Act, file: &Path, job: Job) {
         let mut state = self.state();
         state.seen += u64::from(act == Act::Sync);
@@ -146,8 +147,8 @@ impl Gate {
 }
 
 impl State {
-    /// Whether the next sync is to be held. Once one is, all are: a disk that held the one and did
-    /// another would make durable what waits.
+    /// Returns whether to hold this operation. Once one is held, all are, because a later sync
+    /// would make the held one's data durable.
     fn holds_next(&mut self, act: Act, file: &Path) -> bool {
         if let Some(left @ 1..) = &mut self.to_pass {
             *left -= u64::from(act == Act::Sync);
@@ -160,12 +161,12 @@ impl State {
     }
 }
 
-/// Does jobs later, in order of their hours.
+/// A handle to a timer thread that runs deferred operations in deadline order.
 pub(super) struct Later(Sender<Order>);
 
 enum Order {
     Do(Due),
-    /// All that waits, now.
+    /// Run all waiting operations immediately.
     Hurry,
 }
 
@@ -176,7 +177,7 @@ struct Due {
 }
 
 impl Later {
-    /// Starts the thread that does them; it ends with the last handle.
+    /// Starts the timer thread, which exits when the handle is dropped.
     pub(super) fn start() -> io::Result<Later> {
         let (sender, receiver) = mpsc::channel::<Order>();
         thread::Builder::new().name("disk-later".into()).spawn(move || {
@@ -209,14 +210,14 @@ impl Later {
         Ok(Later(sender))
     }
 
-    /// Does `job` after `delay`.
+    /// Schedules `job` to run after `delay`.
     pub(super) fn after(&self, delay: Duration, job: Job) {
         let due = Due { at: Instant::now() + delay, number: 0, job };
-        // The thread lives as long as this handle.
+        // Sending cannot fail, because the thread lives as long as this handle.
         let _ = self.0.send(Order::Do(due));
     }
 
-    /// Does at once, in order, whatever waits.
+    /// Runs all waiting operations immediately, in order.
     pub(super) fn hurry(&self) {
         let _ = self.0.send(Order::Hurry);
     }

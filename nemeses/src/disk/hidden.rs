@@ -1,4 +1,4 @@
-//! The names of the probe's file, which the node must not see.
+//! Recognises the disk probe's files, which are hidden from the node.
 
 use std::ffi::OsStr;
 use std::time::Duration;
@@ -6,13 +6,13 @@ use std::time::Duration;
 use super::answers::BELIEVED;
 use super::probe::FILE;
 
-/// Whether this is the probe's file, under any of the names that the probe gives it.
+/// Returns whether `name` is the probe file or one of its temporary names.
 pub(super) fn is_probe(name: &OsStr) -> bool {
     name.as_encoded_bytes().starts_with(FILE.as_bytes())
 }
 
-/// How long the kernel may cache a name. It must ask about hidden names each time, because the answer
-/// depends on who asks.
+/// Returns how long the kernel may cache a lookup. Hidden names are never cached, because the
+/// result depends on the caller.
 pub(super) fn cache_time(name: &OsStr) -> Duration {
     if is_probe(name) { Duration::ZERO } else { BELIEVED }
 }

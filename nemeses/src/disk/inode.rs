@@ -1,4 +1,4 @@
-//! One file, directory or link, without its names.
+//! The inodes of the simulated disk: metadata and unsynced state, without directory entries.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -10,17 +10,17 @@ use rustix::time::{ClockId, clock_gettime};
 
 use super::unsynced::Unsynced;
 
-/// What an inode is.
+/// The file type of an inode.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     File,
     Directory,
     Link(OsString),
-    /// A pipe or a socket, by the type bits of its mode: a name without bytes.
+    /// A FIFO or socket, identified by the `S_IFMT` bits of its mode. It has no contents.
     Special(u32),
 }
 
-/// A user and a group, as the mount's user namespace numbers them.
+/// A user and group ID in the mount's user namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Owner {
     pub(super) uid: u32,
@@ -28,8 +28,8 @@ pub(super) struct Owner {
 }
 
 impl Owner {
-    /// Whoever serves the disk. An id that is not mapped where the disk is mounted would make the
-    /// kernel refuse to create in a folder.
+    /// Returns the IDs of the serving process. With an ID that is unmapped in the mount's
+    /// namespace, the kernel would refuse to create files in the directory.
     pub(super) fn ours() -> Owner {
         Owner { uid: rustix::process::geteuid().as_raw(), gid: rustix::process::getegid().as_raw() }
     }
@@ -38,34 +38,32 @@ impl Owner {
 /// Extended attributes by name.
 pub(super) type Xattrs = BTreeMap<OsString, Vec<u8>>;
 
-/// One inode.
+/// A file, directory, symlink or special file on the simulated disk.
 #[derive(Debug)]
 pub(super) struct Inode {
     pub(super) kind: Kind,
     /// Permission bits.
     pub(super) mode: u16,
-    /// Whose it is.
     pub(super) owner: Owner,
-    /// Its extended attributes.
     pub(super) xattrs: Xattrs,
-    /// The mode and the extended attributes that a power cut leaves, and the sequence of the first
-    /// change since; `None` if they are the same.
+    /// The durable mode and extended attributes, and the sequence number of the first change to
+    /// them; `None` if they are unchanged.
     pub(super) durable_metadata: Option<(u16, Xattrs, u64)>,
-    /// When it got its last name.
+    /// Time of the inode's most recent creation, link or rename.
     pub(super) named: Instant,
-    /// Length of a file, in bytes.
+    /// File size in bytes.
     pub(super) length: u64,
-    /// How many names it has.
+    /// Number of hard links.
     pub(super) links: u32,
-    /// How many open handles.
+    /// Number of open handles.
     pub(super) open: u32,
-    /// Its bytes, while it is open.
+    /// The backing file, cached while the inode is open.
     pub(super) file: Option<Arc<File>>,
-    /// What of its bytes is not durable.
+    /// Undo data for the unsynced changes to the contents.
     pub(super) unsynced: Option<Unsynced>,
-    /// Sequence of the last change of its bytes, length, mode or times.
+    /// Sequence number of the last change to the contents, size, mode or timestamps.
     pub(super) touched: u64,
-    /// It was truncated to nothing since it was last closed.
+    /// Whether the file was truncated to zero since it was last closed.
     pub(super) truncated: bool,
     pub(super) accessed: SystemTime,
     pub(super) modified: SystemTime,
@@ -95,7 +93,7 @@ impl Inode {
         }
     }
 
-    /// To be called before the mode or an extended attribute changes.
+    /// Saves the durable metadata. Call this before changing the mode or an extended attribute.
     pub(super) fn before_metadata_change(&mut self, sequence: u64) {
         self.touched = sequence;
         self.changed = now();
@@ -107,7 +105,7 @@ impl Inode {
     }
 }
 
-/// The wall clock, which file times are in (stat(2)). Nothing is measured by it.
+/// Returns the wall-clock time for file timestamps (stat(2)); never used to measure durations.
 pub(super) fn now() -> SystemTime {
     let now = clock_gettime(ClockId::Realtime);
     let seconds = Duration::from_secs(u64::try_from(now.tv_sec).unwrap_or(0));

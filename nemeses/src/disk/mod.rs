@@ -1,25 +1,22 @@
-//! A disk per node that can lose power: a file system of ours whose content can be taken back to
-//! what was durable.
+//! A simulated disk for each node: a FUSE file system that can lose power and roll back to its
+//! durable state.
 //!
 //! ```text
-//!  node ─ kernel ─ /dev/fuse ─► serve ─► core ─► store (bytes by number, and a mirror of the names)
-//!                                │        ├─ names      the tree and the journal of its steps that are not durable
-//!         trouble, gate ─────────┘        └─ unsynced   what of each file is not durable
+//!  node ─ kernel ─ /dev/fuse ─► serve ─► core ─► store (contents by inode, mirror of the tree)
+//!                                │        ├─ names      the tree and its unsynced changes
+//!      fault_state, gate ────────┘        └─ unsynced   each file's undo log
 //! ```
 //!
-//! Damage, which is bits that flip and writes that land elsewhere, is done to durable bytes past
-//! the undo log: no power cut takes it back.
+//! The design is an undo log. Operations are applied at once, and the data needed to undo them is
+//! kept until a sync makes them durable. Reads therefore have no overhead, appends record only a
+//! length, and a power cut undoes what is left according to the [`DurabilityRules`]. A write-back
+//! cache (LazyFS, "When Amnesia Strikes", VLDB 2024) would make every read check two places, and
+//! would hold all unsynced data in memory.
 //!
-//! **The main decision: an undo log.** Operations are done at once, and what is needed to take them
-//! back is kept until a sync makes it durable. So reads cost nothing, appends remember nothing but
-//! a length, and a power cut is the undoing of what is left, by the rules of [`Rules`].
+//! Corruption (bit flips and misdirected writes) bypasses the undo log, so no power cut reverts it.
 //!
-//! **The one not taken:** a cache of what is not durable, written on sync (LazyFS, "When Amnesia
-//! Strikes", VLDB 2024). There every read has to look in two places, and the memory of the cache is
-//! the size of what a node wrote.
-//!
-//! Absent here: any knowledge of the programs above, and real syncs: our own kernel does not lose
-//! power. Times and owners of files are no part of a crash state.
+//! The disk knows nothing about the programs that use it, and never syncs the backing file system,
+//! because the host does not lose power. Timestamps and owners are not part of the crash state.
 
 mod answers;
 mod asked;

@@ -1,8 +1,8 @@
-//! Mounting: a descriptor of `/dev/fuse` tied to a folder, in the mount namespace of whoever calls.
+//! Mounts a `/dev/fuse` descriptor on a directory in the caller's mount namespace.
 //!
-//! The kernel lets a mount wait for its server: the node's init mounts, and hands the descriptor to
-//! the disk's server, which lives outside and never sees the mount. With the node's last process
-//! its mount namespace goes, and the mount with it.
+//! Requests to a mount wait until it has a server. The node's init can therefore mount and then
+//! pass the descriptor to the disk server, which runs outside and never sees the mount. The mount
+//! disappears with its namespace when the node's last process exits.
 
 use std::ffi::CString;
 use std::fs::{File, OpenOptions};
@@ -13,29 +13,28 @@ use rustix::mount::MountFlags;
 
 use crate::error::{Error, Result};
 
-/// The device that FUSE file systems are served through.
 const DEVICE: &str = "/dev/fuse";
 
-/// The type by which `/proc/PID/mountinfo` names a disk.
+/// The file system type of a simulated disk in `/proc/PID/mountinfo`.
 pub(super) const KIND: &str = "fuse.squall";
 
-/// Opens the device; to be done before `/dev` is replaced.
+/// Opens `/dev/fuse`. Call this before `/dev` is replaced.
 ///
 /// # Errors
-/// The reason: it is missing, or not for this user.
+/// If the device is missing or this user may not open it.
 pub fn open_device() -> Result<OwnedFd> {
     let device = OpenOptions::new().read(true).write(true).open(DEVICE);
     device.map(OwnedFd::from).map_err(Error::system(format!("open {DEVICE}")))
 }
 
-/// Mounts a device on a folder. Whoever touches the folder waits until [`super::Disk::serve`] has
-/// the device.
+/// Mounts a FUSE device on a directory. Access to it blocks until [`super::SimulatedDisk::serve`]
+/// is given the device.
 ///
 /// # Errors
-/// The reason of the kernel.
+/// If mount(2) fails.
 pub fn mount(device: &OwnedFd, on: &Path) -> Result<()> {
-    // All checks of rights are the kernel's, by the modes that we tell it. `allow_other`: a node
-    // may run under several ids.
+    // The kernel checks permissions against the reported modes. `allow_other` is needed because a
+    // node may run under several user IDs.
     let options = format!(
         "fd={},rootmode=40000,user_id={},group_id={},default_permissions,allow_other",
         device.as_raw_fd(),
@@ -53,19 +52,19 @@ pub fn mount(device: &OwnedFd, on: &Path) -> Result<()> {
     .map_err(Error::system(format!("mount a FUSE disk on {}", on.display())))
 }
 
-/// Takes a mount away at once, whoever still uses it.
+/// Detaches a mount immediately, even if it is still in use.
 ///
 /// # Errors
-/// The reason of the kernel.
+/// If umount2(2) fails.
 pub fn unmount(on: &Path) -> Result<()> {
     rustix::mount::unmount(on, rustix::mount::UnmountFlags::DETACH)
         .map_err(Error::system(format!("unmount {}", on.display())))
 }
 
-/// A second descriptor, for whoever serves while the first one mounts.
+/// Duplicates the device descriptor, so that one copy can be served while the other is mounted.
 ///
 /// # Errors
-/// If there are no more descriptors.
+/// If the process has run out of file descriptors.
 pub fn share(device: &OwnedFd) -> Result<OwnedFd> {
     let file =
         File::from(device.try_clone().map_err(Error::system("duplicate a file descriptor"))?);

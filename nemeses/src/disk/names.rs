@@ -1,10 +1,9 @@
-//! The names of a file system: the tree as it is, and the ordered journal of the steps that are not
-//! durable yet.
+//! The directory tree of the simulated disk, with an ordered journal of its unsynced changes.
 //!
-//! A step edits slots, a slot being a name in a directory, and remembers what stood there. Undoing
-//! the steps that a power cut loses, newest first, gives the tree after it. Steps on the same slot
-//! depend on each other in order, and so do all moves of directories, without which a directory
-//! could become its own ancestor.
+//! A journal entry edits one or more directory entries and records their previous targets. Undoing
+//! the lost journal entries, newest first, yields the tree after a power cut. Changes to the same
+//! directory entry depend on each other in order. So do all directory moves, or a directory could
+//! become its own ancestor.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
@@ -12,13 +11,13 @@ use std::ffi::{OsStr, OsString};
 use super::dice::Dice;
 use super::rules::Rules;
 
-/// Number of a file, directory or link.
+/// An inode number.
 pub(super) type Ino = u64;
 
-/// The directory that is mounted.
+/// The inode number of the root directory.
 pub(super) const ROOT: Ino = 1;
 
-/// A name in a directory.
+/// The location of a directory entry: a directory and a name in it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Slot {
     pub(super) dir: Ino,
@@ -31,7 +30,7 @@ impl Slot {
     }
 }
 
-/// What a step does to one slot.
+/// A change to one directory entry, with the inode that it named before and after.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Edit {
     pub(super) slot: Slot,
@@ -39,21 +38,21 @@ pub(super) struct Edit {
     pub(super) after: Option<Ino>,
 }
 
-/// One entry of the journal. One without edits is a resize or a change of mode, which only an
-/// ordered journal holds.
+/// An atomic change in the journal. An entry without edits stands for a resize or metadata change,
+/// which only an ordered journal records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Step {
-    /// Its place in the order of all operations.
+    /// Position in the global order of file system operations.
     pub(super) sequence: u64,
     pub(super) edits: Vec<Edit>,
-    /// Whether it takes a directory to another place.
+    /// Whether this change moves a directory.
     pub(super) moves_directory: bool,
-    /// The file whose bytes are on the disk before this step is.
+    /// A file whose data must reach the disk before this entry does.
     pub(super) bytes_first: Option<Ino>,
 }
 
 impl Step {
-    /// A step that only edits slots.
+    /// Creates an entry that moves no directory and depends on no file data.
     pub(super) fn edits(sequence: u64, edits: Vec<Edit>) -> Step {
         Step { sequence, edits, moves_directory: false, bytes_first: None }
     }
@@ -67,7 +66,7 @@ impl Step {
     }
 }
 
-/// The tree and its journal.
+/// The current directory tree and the journal of its unsynced changes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Names {
     directories: BTreeMap<Ino, BTreeMap<OsString, Ino>>,
@@ -83,7 +82,7 @@ impl Names {
         self.directories.get(&dir)?.get(name).copied()
     }
 
-    /// The entries of a directory; `None` if it is none.
+    /// Returns the entries of `dir`; `None` if it is not a directory.
     pub(super) fn entries(&self, dir: Ino) -> Option<&BTreeMap<OsString, Ino>> {
         self.directories.get(&dir)
     }
@@ -92,22 +91,22 @@ impl Names {
         &self.journal
     }
 
-    /// Enters a directory that has no name yet.
+    /// Registers an empty directory that is not linked anywhere yet.
     pub(super) fn add_directory(&mut self, ino: Ino) {
         self.directories.insert(ino, BTreeMap::new());
     }
 
-    /// Forgets a directory that nothing mentions any more.
+    /// Removes a directory that nothing refers to any more.
     pub(super) fn forget_directory(&mut self, ino: Ino) {
         self.directories.remove(&ino);
     }
 
-    /// Enters a name that is durable from the start.
+    /// Adds a directory entry that is already durable, without journalling it.
     pub(super) fn import(&mut self, slot: &Slot, ino: Ino) {
         self.set(slot, Some(ino));
     }
 
-    /// Applies a step and writes it down.
+    /// Applies a change to the tree and appends it to the journal.
     pub(super) fn apply(&mut self, step: Step) {
         for edit in &step.edits {
             self.set(&edit.slot, edit.after);
@@ -115,29 +114,30 @@ impl Names {
         self.journal.push(step);
     }
 
-    /// Whether a step that is not durable mentions this inode.
+    /// Returns whether an unsynced journal entry links or unlinks this inode.
     pub(super) fn is_mentioned(&self, ino: Ino) -> bool {
         self.journal.iter().any(|step| step.mentions(ino))
     }
 
-    /// Whether a step that is not durable changed this inode: a name of it, or a name in it.
+    /// Returns whether an unsynced journal entry changes a link to this inode or an entry inside
+    /// it.
     pub(super) fn concerns(&self, ino: Ino) -> bool {
         self.journal.iter().any(|step| step.mentions(ino) || step.touches(ino))
     }
 
-    /// What stands in a slot after a clean power cut.
+    /// Returns the inode that `slot` would name after a clean power cut.
     pub(super) fn durable(&self, slot: &Slot) -> Option<Ino> {
         let first =
             self.journal.iter().flat_map(|step| &step.edits).find(|edit| edit.slot == *slot);
         first.map_or_else(|| self.get(slot.dir, &slot.name), |edit| edit.before)
     }
 
-    /// Makes the whole journal durable.
+    /// Marks the whole journal as durable and returns its entries.
     pub(super) fn commit_all(&mut self) -> Vec<Step> {
         std::mem::take(&mut self.journal)
     }
 
-    /// Makes every step durable that edits a name in `dir`, with those it depends on.
+    /// Commits and returns the journal entries that modify `dir`, with those that they depend on.
     pub(super) fn commit_directory(&mut self, dir: Ino) -> Vec<Step> {
         let mut wanted: BTreeSet<Slot> = BTreeSet::new();
         let mut moves = false;
@@ -158,7 +158,7 @@ impl Names {
         done.into_iter().map(|(step, _)| step).collect()
     }
 
-    /// Draws which steps survive a power cut, among what the rules allow.
+    /// Chooses which journal entries survive a power cut, within what `rules` allow.
     pub(super) fn draw(&self, rules: Rules, dice: &mut Dice) -> Vec<bool> {
         if rules == Rules::Ext4Ordered {
             let n_kept = dice.prefix(self.journal.len());
@@ -184,8 +184,8 @@ impl Names {
             .collect()
     }
 
-    /// Undoes what is not kept; what is left is durable. Returns the inodes that can still be
-    /// reached, with their number of names.
+    /// Undoes the journal entries that are not `kept` and clears the journal. Returns the link
+    /// count of each inode that is still reachable.
     pub(super) fn lose(&mut self, kept: &[bool]) -> BTreeMap<Ino, u32> {
         let journal = std::mem::take(&mut self.journal);
         for (step, _) in journal.iter().zip(kept).rev().filter(|(_, kept)| !**kept) {

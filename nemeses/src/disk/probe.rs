@@ -1,8 +1,7 @@
-//! What proves that a disk is in trouble, or well: a file of ours on it, and what becomes of its
-//! bytes and operations.
+//! Verifies that a disk fault took effect or was healed, by running I/O on a probe file.
 //!
-//! The probe goes through the node's own mount, as the node does. It holds the mount's folder open,
-//! so that it can finish although the node dies of the trouble in the meantime.
+//! The probe uses the node's own mount. It keeps the mount's root directory open, so that it can
+//! finish even if the fault kills the node.
 
 mod checks;
 
@@ -20,56 +19,56 @@ use self::checks::{Tried, checks, number, outcome, syncs_can_be_judged};
 use super::{Disk, Flip, Lost, Rot, Trouble};
 use crate::error::{Error, Result};
 
-/// Name of the probe file at the top of a node's data folder.
+/// Name of the probe file in the root of a node's data directory.
 pub const FILE: &str = ".squall-probe";
-/// Bytes of a record of the probe: one sector, which is never torn.
+/// Size of a probe record: one sector, so that it is never torn.
 const RECORD: usize = 512;
-/// Where bytes go that are never synced: another block than the record's.
+/// Offset of the record that is never synced, in a different block from the synced one.
 const VOLATILE_AT: u64 = 4_096;
-/// Where bytes go of which a sync is asked whether it is honest.
+/// Offset of the record that tests whether fsync really makes data durable.
 const SYNCED_AT: u64 = 512;
-/// The longest that a file of probes is looked at, in bytes: each probe appends a record.
+/// Maximum number of bytes read from the probe file, which grows by a record with each probe.
 const PROBE_BYTES_MAX: usize = 1 << 20;
-/// The most that is written or read to see how fast a disk is: one request of the kernel's, which
-/// has at most 128 KiB (fuse(4)), so that a delay counts once.
+/// Maximum size of a timed read or write. It fits in one FUSE request of at most 128 KiB (fuse(4)),
+/// so that the delay applies only once.
 const TIMED_BYTES_MAX: u64 = 64 << 10;
-/// Attempts to see a disk that is not slow: another process may hold this one up.
+/// Attempts to observe that a disk is fast again; other processes can delay any single one.
 const ATTEMPTS: u32 = 20;
-/// Attempts to see that one is: a single one may have been held up, and few, as each takes its
-/// time.
+/// Attempts to observe that a disk is slow: more than one to rule out chance, but few as each is
+/// slow.
 const SLOW_ATTEMPTS: u32 = 2;
 
-/// What was seen of a disk.
+/// The result of probing a node's disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DiskReport {
-    /// Whether it is as it should be.
+    /// Whether the disk behaved as its fault state requires.
     pub ok: bool,
-    /// The node.
+    /// Name of the node that owns the disk.
     pub node: String,
-    /// What was seen, in a line.
+    /// A one-line summary of the observations.
     pub said: String,
-    /// What a power cut took.
+    /// The changes that a power cut discarded, if there was one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<Lost>,
-    /// The bits that were flipped, of the node's.
+    /// The bits that were flipped in the node's data.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub flips: Vec<Flip>,
-    /// How long the cut or the operations took, in microseconds.
+    /// Duration of the power cut or of the probe's operations, in microseconds.
     pub took_us: u64,
 }
 
-/// A probe of one node's disk.
+/// Tests the behaviour of one node's disk through its mount.
 pub struct Probe {
     node: String,
     disk: Disk,
-    /// The mount's folder.
+    /// The mount's root directory.
     folder: File,
-    /// Tells this probe's bytes from those of earlier ones.
+    /// Distinguishes this probe's records from those of earlier probes.
     stamp: u64,
 }
 
-/// The bytes a probe left before a power cut.
+/// A probe that has written its synced and unsynced records, ready to verify a power cut.
 pub struct Left {
     node: String,
     disk: Disk,
@@ -77,8 +76,8 @@ pub struct Left {
 }
 
 impl DiskReport {
-    /// Whether a disk that misdirects writes met any of the node's: those of a probe, by which it
-    /// is known to do so, always go astray.
+    /// Reports whether any of the node's own writes was misdirected. Probe writes always are, so
+    /// they show only that the fault is active.
     #[must_use]
     pub fn of_strays(node: &str, disk: &Disk) -> DiskReport {
         let n_misplaced = disk.n_misplaced();
@@ -98,10 +97,10 @@ impl DiskReport {
 }
 
 impl Probe {
-    /// Opens the mounted folder of a node: its data folder as the process `init_pid` sees it.
+    /// Opens the node's data directory as seen by its process `init_pid`.
     ///
     /// # Errors
-    /// If the node is gone.
+    /// If the node is no longer running.
     pub fn open(node: &str, init_pid: u32, data: &Path, disk: &Disk, stamp: u64) -> Result<Probe> {
         let seen = Path::new("/proc")
             .join(init_pid.to_string())
@@ -119,21 +118,21 @@ impl Probe {
         })
     }
 
-    /// Proves that exactly this is wrong with the disk, and no longer what was before. The probe
-    /// file must have been made while it was well, see [`Probe::prepare`].
+    /// Verifies that the disk shows exactly `faults`, and no longer those in `before`. Call
+    /// [`DiskProbe::prepare`] first, while the disk is healthy.
     ///
     /// # Errors
-    /// If the probe cannot be done at all.
+    /// If the probe cannot run at all.
     pub fn prove(&self, trouble: &Trouble, before: &Trouble) -> Result<DiskReport> {
         let began = Instant::now();
         let mut said = Vec::new();
         let mut ok = true;
-        // A disk that is slow and nothing else is timed and nothing else: every further operation
-        // would hold up the next fault.
+        // If the disk is only slow, just time it: each further operation would delay the next
+        // fault.
         let is_only_slow = trouble.is_only_slow();
         for check in checks(trouble).into_iter().filter(|_| !is_only_slow) {
             let seen = number(self.operate(check.operation));
-            // A node that removes something gives a packed disk room again.
+            // The node may have freed space on a nearly full disk by deleting files.
             let has_room = || check.expected == Some(libc::ENOSPC) && self.disk.room() > Some(0);
             ok &= seen == check.expected || (seen.is_none() && has_room());
             said.push(format!("{} {}", check.operation.name(), outcome(seen)));
@@ -160,9 +159,8 @@ impl Probe {
         Ok(self.report(ok, &said.join(", "), began))
     }
 
-    /// What is slow is as slow as it should be, and what is slower no more is faster than it was:
-    /// also where a part of it stays. Where writes may be refused a read is timed, which takes as
-    /// long even if it fails.
+    /// Verifies that I/O is as slow as `faults` requires, and faster than `before` if the slowdown
+    /// was reduced. If writes may be rejected it times a read, which is delayed even when it fails.
     fn prove_speed(
         &self,
         trouble: &Trouble,
@@ -195,16 +193,16 @@ impl Probe {
         Ok(fastest >= least && (!is_faster || fastest < was))
     }
 
-    /// Lets the disk rot as it should, and a bit of the probe's own file with it, which a reader
-    /// then has to see. The file must have been made, see [`Probe::prepare`].
+    /// Injects bit rot, and verifies it by also flipping a bit of the probe file and reading that
+    /// back. Call [`DiskProbe::prepare`] first.
     ///
     /// # Errors
-    /// If the probe cannot be done at all.
+    /// If the probe cannot run at all.
     pub fn rot(&self, rot: &Rot) -> Result<DiskReport> {
         let began = Instant::now();
         let own = Rot { seed: rot.seed, flips: 1, file: Some(FILE.into()) };
         let read = || -> Result<Vec<u8>> {
-            // Through the kernel's cache, as nodes read.
+            // Read through the page cache, as nodes do.
             let bytes = self.file_to_read().and_then(|mut file| {
                 let mut bytes = Vec::new();
                 file.read_to_end(&mut bytes).map(|_| bytes)
@@ -228,7 +226,7 @@ impl Probe {
         Ok(DiskReport { flips, ..self.report(ok, &said, began) })
     }
 
-    /// Where a write lands that should replace the first of all records.
+    /// Overwrites the probe file's first record and reports where the data ended up.
     fn where_a_write_lands(&self) -> Result<Landed> {
         let new = record(!self.stamp);
         let write = || -> io::Result<(Vec<u8>, Vec<u8>)> {
@@ -249,8 +247,7 @@ impl Probe {
         })
     }
 
-    /// All of the probe's file, past the kernel's cache, which holds what was to be written until
-    /// it forgets.
+    /// Reads the probe file with `O_DIRECT`; the page cache may still show the intended write.
     fn records(&self) -> io::Result<Vec<u8>> {
         let direct =
             OpenOptions::new().read(true).custom_flags(libc::O_DIRECT).open(self.path(FILE))?;
@@ -261,17 +258,17 @@ impl Probe {
         Ok(bytes)
     }
 
-    /// Makes the probe file, durably, while the disk is well.
+    /// Creates and syncs the probe file. Call this while the disk is healthy.
     ///
     /// # Errors
-    /// What the disk said.
+    /// If a disk operation fails.
     pub fn prepare(&self) -> Result<()> {
         let make = || -> io::Result<()> {
             let file = self.file()?;
-            // All that is overwritten later exists then: a full disk lets nobody grow.
+            // Write everything that is overwritten later, because a full disk lets no file grow.
             file.write_all_at(&self.record(), 0)?;
             file.write_all_at(&self.record(), SYNCED_AT)?;
-            // And all that is timed can be read: a disk that takes no writes may be slow, too.
+            // Make the file long enough for timed reads, which are used if the disk rejects writes.
             if file.metadata()?.len() < TIMED_BYTES_MAX {
                 file.set_len(TIMED_BYTES_MAX)?;
             }
@@ -281,24 +278,24 @@ impl Probe {
         make().map_err(Error::system(format!("write the probe file on the disk of {}", self.node)))
     }
 
-    /// Makes everything durable that the node has written so far, as `sync` does.
+    /// Makes everything that the node has written so far durable, as `sync` does.
     ///
     /// # Errors
-    /// What the disk said.
+    /// If the sync fails.
     pub fn flush(&self) -> Result<()> {
         let shared = self.disk.shared();
         let open_files = shared.core().open_files();
-        // Closing a file writes back what the node has changed in mapped memory.
+        // Closing a file writes back the node's changes to its memory mappings.
         open_files.iter().for_each(|file| drop(File::open(self.path("").join(file))));
         let flushed = shared.sync_whole(shared.age());
         flushed.map_err(Error::system(format!("flush the disk of {}", self.node)))
     }
 
-    /// Writes what a power cut has to take, and gives what it has to keep. Ends the use of the
-    /// mount.
+    /// Writes a synced record that a power cut must keep and an unsynced one that it should lose,
+    /// then releases the mount.
     ///
     /// # Errors
-    /// What the disk said.
+    /// If a disk operation fails.
     pub fn leave(self) -> Result<Left> {
         self.prepare()?;
         let write = self.file().and_then(|file| {
@@ -314,7 +311,7 @@ impl Probe {
     fn operate(&self, operation: Tried) -> io::Result<()> {
         match operation {
             Tried::Read => {
-                // Past the kernel's cache.
+                // Bypass the page cache.
                 let direct = OpenOptions::new()
                     .read(true)
                     .custom_flags(libc::O_DIRECT)
@@ -340,15 +337,16 @@ impl Probe {
         }
     }
 
-    /// Whether bytes that were synced would survive a power cut.
+    /// Returns whether data that was just synced would survive a power cut.
     fn sync_is_honest(&self) -> Result<bool> {
-        // Other bytes than those that stand there.
+        // Use a record that differs from the one already there.
         let bytes = record(!self.stamp);
         let sync = || -> io::Result<()> {
             let file = self.file()?;
             file.write_all_at(&bytes, SYNCED_AT)?;
             file.sync_data()?;
-            // A sync of the node's may have come between the probe's renames.
+            // Sync the directory too: a sync by the node may have committed only one of the probe's
+            // renames.
             self.folder.sync_all()
         };
         sync()
@@ -369,7 +367,7 @@ impl Probe {
         Ok(took)
     }
 
-    /// Past the kernel's cache. Whether it succeeds is another check's matter.
+    /// Times an `O_DIRECT` read. Its result is ignored here, because another check covers that.
     fn time_of_a_read(&self, bytes: usize) -> Result<Duration> {
         let direct =
             OpenOptions::new().read(true).custom_flags(libc::O_DIRECT).open(self.path(FILE));
@@ -379,8 +377,7 @@ impl Probe {
         Ok(self.time(|| direct.read_at(&mut bytes, 0)).0)
     }
 
-    /// How long an operation takes of its own: not how long it waits for those of the node before
-    /// its turn comes.
+    /// Times `operation`, excluding the time that it spends queued behind the node's I/O.
     fn time<T>(&self, operation: impl FnOnce() -> T) -> (Duration, T) {
         self.disk.take_queued();
         let began = Instant::now();
@@ -420,11 +417,11 @@ impl Probe {
 }
 
 impl Left {
-    /// Cuts the power, and looks at what is left of the probe's bytes. `lies` says whether syncs
-    /// did nothing before.
+    /// Cuts the power and checks which probe records survived. `syncs_ignored` says whether the
+    /// disk was ignoring syncs.
     ///
     /// # Errors
-    /// If the disk's store fails.
+    /// If the backing store fails.
     pub fn cut_power(self, cut: super::Cut, lies: bool) -> Result<DiskReport> {
         let began = Instant::now();
         let lost = self.disk.cut_power(cut)?;
@@ -439,7 +436,7 @@ impl Left {
             if survived { "intact" } else { "lost" }
         );
         Ok(DiskReport {
-            // Where syncs lied nobody can say what a torn cut kept.
+            // If syncs were ignored, a torn cut may keep or lose either record.
             ok: (kept || lies) && (!survived || may_survive) && (!lies || may_survive || !kept),
             node: self.node,
             said,
@@ -450,7 +447,7 @@ impl Left {
     }
 }
 
-/// Whether a record stands at a place of a file.
+/// Returns whether `bytes` contains `record` at `offset`.
 fn stands(bytes: &[u8], at: u64, record: &[u8; RECORD]) -> bool {
     let at = usize::try_from(at).expect("places are small");
     bytes.get(at..at + RECORD) == Some(&record[..])
@@ -462,7 +459,7 @@ fn record(stamp: u64) -> [u8; RECORD] {
     record
 }
 
-/// Where a write of the probe landed.
+/// The location at which the probe's test write ended up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Landed {
     There,
@@ -480,13 +477,13 @@ impl Landed {
     }
 }
 
-/// So many bytes that they take a twentieth of a second, within bounds.
+/// Returns an I/O size that takes about 50 ms at `rate`, between one record and 64 KiB.
 fn timed_bytes(rate: NonZeroU64) -> usize {
     let bytes = (rate.get() / 20).clamp(RECORD as u64, TIMED_BYTES_MAX);
     usize::try_from(bytes).expect("at most 64 KiB").next_multiple_of(RECORD)
 }
 
-/// How a write is called: one of a single record by nothing.
+/// Returns the suffix " of N bytes" for a report, or an empty string for a single record.
 fn of_bytes(bytes: usize) -> String {
     match bytes {
         RECORD => String::new(),

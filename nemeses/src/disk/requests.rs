@@ -1,4 +1,4 @@
-//! The kernel's requests, one method each.
+//! The `fuser::Filesystem` implementation of the simulated disk, with one method per FUSE request.
 
 use std::ffi::OsStr;
 use std::io;
@@ -25,14 +25,14 @@ use super::serve::Caching;
 use super::trouble::Operation;
 use super::write::Write;
 
-/// Longest write that the kernel sends in one request, in bytes.
+/// Maximum size of a FUSE write request.
 const WRITE_BYTES_MAX: u32 = 1 << 20;
 
 impl Filesystem for Requests {
     fn init(&mut self, _request: &Request, config: &mut KernelConfig) -> io::Result<()> {
         let _ = config.set_max_write(WRITE_BYTES_MAX);
-        // Without it the kernel asks for `security.capability` before every write. The mount is
-        // `nosuid`, so there are no privileges to remove.
+        // Without this flag, the kernel queries `security.capability` before every write. The mount
+        // is `nosuid`, so there are no privileges to drop.
         let _ = config.add_capabilities(InitFlags::FUSE_HANDLE_KILLPRIV_V2);
         if self.caching == Caching::Back {
             let refused = config.add_capabilities(InitFlags::FUSE_WRITEBACK_CACHE);

@@ -1,4 +1,4 @@
-//! The two sets of rules by which something becomes durable.
+//! The two crash-consistency models of the simulated disk, and the kinds of power cut.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,5 +1,5 @@
-//! A disk and its control: what is wrong with it, its power, held syncs; and the thread that serves
-//! its mount.
+//! The control interface of a simulated disk (faults, power cuts, held syncs), and the thread that
+//! serves its FUSE mount.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -23,23 +23,23 @@ use super::trouble::{Operation, Rot, SyncTrouble, Trouble, time_of};
 use crate::awake::keep_awake;
 use crate::error::{Error, Result};
 
-/// Where writes wait that no sync has asked for.
+/// The kernel's caching mode for writes that have not been synced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Caching {
-    /// With us: every write reaches the disk's log at once, and an error is that write's own.
+    /// Write-through: each write reaches the simulated disk at once and reports its own error.
     #[default]
     Through,
-    /// In the kernel, which loses them in a power cut as any kernel does. Small writes cost a
-    /// tenth; a full disk shows at the next sync only, and a torn cut can keep only what the kernel
-    /// had written back.
+    /// Write-back: the kernel caches writes and loses them in a power cut. Small writes cost a
+    /// tenth as much, but a full disk shows only at the next sync, and a torn cut can keep only
+    /// data that was already written back.
     Back,
 }
 
-/// A disk that can lose power.
+/// A handle to a FUSE-backed disk that can lose power and suffer I/O faults.
 #[derive(Clone)]
 pub struct Disk(Arc<Shared>);
 
-/// A mount that is being served; it ends with the mount.
+/// A handle to the thread that serves a mount, which exits when the mount is gone.
 pub struct Served {
     thread: JoinHandle<io::Result<()>>,
 }
@@ -47,24 +47,24 @@ pub struct Served {
 pub(super) struct Shared {
     core: Mutex<Core>,
     trouble: Mutex<Trouble>,
-    /// Nothing is wrong: the trouble need not be looked at.
+    /// True if no fault is active, so that requests need not lock `faults`.
     is_well: AtomicBool,
-    /// Counts power cuts. What a mount of an earlier age still asks for is not done.
+    /// Incremented at each power cut. Requests from a mount of an earlier epoch fail.
     age: AtomicU64,
-    /// Operations of the node that failed because of the trouble.
+    /// Number of the node's operations that failed because of a fault.
     failures: AtomicU64,
-    /// It was damaged for good.
+    /// Whether the node's data was permanently corrupted.
     damaged: AtomicBool,
-    /// Writes of the node that a misdirecting disk was asked for, and those that landed elsewhere.
+    /// Number of the node's writes since the misdirection fault began.
     writes: AtomicU64,
     misplaced: AtomicU64,
-    /// The most it may hold, in bytes, while it is packed.
+    /// Capacity in bytes while the `packed` fault is active.
     limit: AtomicU64,
-    /// When the operations that were asked for until now are done, on a disk with a rate.
+    /// Time at which all queued I/O completes on a rate-limited disk.
     busy_until: Mutex<Option<Instant>>,
-    /// How long operations of probes waited for others with that, in nanoseconds.
+    /// Time that probe operations spent queued behind other I/O.
     queued_ns: AtomicU64,
-    /// Whether a probe has asked from outside the node's pid namespace.
+    /// Whether a request has come from a probe outside the node's PID namespace.
     pub(super) has_outside_probe: AtomicBool,
     gate: Gate,
     later: Later,
@@ -72,11 +72,11 @@ pub(super) struct Shared {
 }
 
 impl Disk {
-    /// A disk whose bytes are in `objects` and whose names are mirrored in `mirror`, two folders of
-    /// one file system. What stands in the mirror is its first content.
+    /// Opens a disk that stores file contents in `objects` and mirrors its tree in `mirror`. Both
+    /// directories must be on one file system. Existing files in `mirror` are the initial content.
     ///
     /// # Errors
-    /// If the folders cannot be had.
+    /// If the directories cannot be created or read.
     pub fn open(objects: &Path, mirror: &Path, rules: Rules) -> Result<Disk> {
         let open = || -> io::Result<Shared> {
             Ok(Shared {
@@ -102,10 +102,10 @@ impl Disk {
         Ok(Disk(Arc::new(shared)))
     }
 
-    /// Serves a mounted device on a thread of its own until the mount is gone.
+    /// Serves a mounted FUSE device on a new thread until it is unmounted.
     ///
     /// # Errors
-    /// If the kernel and we do not understand each other.
+    /// If the FUSE handshake fails or the thread cannot start.
     pub fn serve(&self, device: OwnedFd, caching: Caching) -> Result<Served> {
         let requests = Requests::new(Arc::clone(&self.0), caching);
         let session = Session::from_fd(requests, device, SessionACL::All, Config::default())
@@ -115,7 +115,7 @@ impl Disk {
         let thread = std::thread::Builder::new().name("disk".into()).spawn(move || {
             let _awake = keep_awake();
             let ended = session.run();
-            // Whoever keeps the device keeps the mount waiting for answers.
+            // Drop the notifier: it holds the device open, which would leave requests waiting.
             shared.forgets.serve(None);
             ended
         });
@@ -126,8 +126,8 @@ impl Disk {
         Arc::clone(&self.0)
     }
 
-    /// Makes this wrong with the disk and nothing else. Its power is cut by [`Disk::cut_power`],
-    /// not here.
+    /// Replaces the disk's active faults. This does not cut the power; [`SimulatedDisk::cut_power`]
+    /// does.
     pub fn set_trouble(&self, trouble: Trouble) {
         let mut before = self.0.trouble.lock().unwrap_or_else(PoisonError::into_inner);
         {
@@ -150,15 +150,14 @@ impl Disk {
         }
     }
 
-    /// What is wrong with it.
+    /// Returns the disk's active faults.
     #[must_use]
     pub fn trouble(&self) -> Trouble {
         self.0.trouble().unwrap_or_default()
     }
 
-    /// Flips bits of durable bytes, once, for good; whoever reads them from now on sees it. The
-    /// probe's file is hit only if it is named. Says which they were: fewer than wanted if there is
-    /// nothing durable.
+    /// Permanently flips bits of durable data and returns their locations, which are fewer than
+    /// requested if nothing is durable. The probe file is corrupted only if `rot` names it.
     ///
     /// # Errors
     /// If the backing store fails.
@@ -168,52 +167,50 @@ impl Disk {
         if !flips.is_empty() && rot.file.as_deref() != Some(PROBE) {
             self.0.damaged.store(true, Ordering::Release);
         }
-        // Not while the core is held: the kernel may be waiting for an answer from it.
+        // Invalidate outside the file system lock, because the kernel may be waiting for a reply.
         self.0.forgets.now(&stale);
         Ok(flips)
     }
 
-    /// Whether it was ever damaged for good, so that a program may rightly refuse what is on it.
+    /// Returns whether the node's data was ever corrupted, so that it may rightly refuse to use it.
     #[must_use]
     pub fn is_damaged(&self) -> bool {
         self.0.damaged.load(Ordering::Acquire)
     }
 
-    /// How many writes of the node's processes landed elsewhere, since [`Disk::take_misplaced`].
+    /// Returns how many of the node's writes were misdirected since
+    /// [`SimulatedDisk::take_misplaced`].
     #[must_use]
     pub fn n_misplaced(&self) -> u64 {
         self.0.misplaced.load(Ordering::Acquire)
     }
 
-    /// How many writes of the node's processes landed elsewhere, since this was asked last.
+    /// Returns and resets the number of the node's writes that were misdirected.
     pub fn take_misplaced(&self) -> u64 {
         self.0.misplaced.swap(0, Ordering::AcqRel)
     }
 
-    /// How long operations that are no node's waited for their turn on a disk with a rate, since
-    /// this was asked last. What is left of their time is their own.
+    /// Returns and resets the time that probe operations spent queued on a rate-limited disk.
     pub(super) fn take_queued(&self) -> Duration {
         Duration::from_nanos(self.0.queued_ns.swap(0, Ordering::AcqRel))
     }
 
-    /// How many bytes more it may hold while it is packed; `None` if it is not.
+    /// Returns the free space in bytes while the `packed` fault is active; `None` otherwise.
     #[must_use]
     pub fn room(&self) -> Option<u64> {
         self.0.trouble().filter(|trouble| trouble.packed).map(|_| self.0.room())
     }
 
-    /// Ends every mount that is served now: whatever it still asks for fails with `EIO`, what is
-    /// held as well, and nothing of it is done. What is not durable stays until
-    /// [`Disk::cut_power`].
+    /// Disconnects the current mounts: their held and future requests fail with `EIO` and have no
+    /// effect. Unsynced data remains until [`SimulatedDisk::cut_power`].
     pub fn turn_off(&self) {
         let _core = self.0.core();
         self.0.age.fetch_add(1, Ordering::AcqRel);
         self.0.gate.abandon();
     }
 
-    /// Cuts the power: what is not durable is lost, as far as `cut` says. Mounts that are served
-    /// now answer `EIO` to everything from here on. Whoever wrote must be dead already: a program
-    /// does not outlive its machine.
+    /// Cuts the power, discarding unsynced data as `cut` specifies. The current mounts then fail
+    /// every request with `EIO`. Kill the node first, as no process survives a real power cut.
     ///
     /// # Errors
     /// If the backing store fails.
@@ -224,69 +221,69 @@ impl Disk {
         core.lose_power(cut).map_err(Error::system("discard the data that was not synced"))
     }
 
-    /// The node's files that lost something in the last power cut, the oldest loss first. They are
-    /// returned once.
+    /// Takes the list of the node's files that lost data in the last power cut, oldest loss first.
     pub fn take_lost_files(&self) -> Vec<LostFile> {
         std::mem::take(&mut self.0.core().lost_files)
     }
 
-    /// Holds the `nth` fsync from now (1 is the next) and all after it, until [`Disk::release`].
+    /// Holds the `nth` fsync from now (1 is the next) and all later ones until
+    /// [`SimulatedDisk::release`].
     pub fn hold_fsync(&self, nth: u64) {
         self.0.gate.hold(nth);
     }
 
-    /// Has `asker` say of every fsync of the node's that would pass whether it is to be held; if so
-    /// it is, and all after it, until [`Disk::release`]. It is asked on the disk's own thread, so
-    /// it must neither wait nor use the disk.
+    /// Calls `predicate` before each of the node's fsyncs. Once it returns true, that fsync and all
+    /// later ones are held until [`SimulatedDisk::release`]. It runs on the disk's thread, so it
+    /// must not block or use the disk.
     pub fn ask_before_fsync(&self, asker: impl Fn() -> bool + Send + Sync + 'static) {
         self.0.gate.ask(Arc::new(move |_, _| asker()), Wants::Syncs);
     }
 
-    /// The same for an asker that is told which file is synced, by its path below the mount; the path is
-    /// empty where the whole disk is.
+    /// Like [`SimulatedDisk::hold_fsync_if`], but passes the file's path relative to the mount
+    /// point. The path is empty for a sync of the whole disk.
     pub fn ask_before_fsync_of(&self, asker: impl Fn(&Path) -> bool + Send + Sync + 'static) {
         self.0.gate.ask(Arc::new(move |_, file| asker(file)), Wants::Names);
     }
 
-    /// The same for an asker that is also asked before the node writes, renames or removes a file.
+    /// Like [`SimulatedDisk::hold_fsync_if_path`], but also covers writes, renames and unlinks.
     pub fn ask_before_acts(&self, asker: impl Fn(Act, &Path) -> bool + Send + Sync + 'static) {
         self.0.gate.ask(Arc::new(asker), Wants::Acts);
     }
 
-    /// Whether an fsync is held; waits up to `bound` for one.
+    /// Waits up to `timeout` for an operation to be held, and returns whether one is.
     pub fn wait_held(&self, bound: Duration) -> bool {
         self.0.gate.wait_held(bound)
     }
 
-    /// Whether a change of a name, or an fsync of the top folder, is held. The kernel keeps the folder
-    /// locked meanwhile, so a probe would wait for the release.
+    /// Returns whether a rename, an unlink or an fsync of the root directory is held. The kernel
+    /// keeps the directory locked meanwhile, so a probe would block.
     pub fn holds_folder(&self) -> bool {
         self.0.gate.locks_folder()
     }
 
-    /// Lets held fsyncs do their work, and says how many they were.
+    /// Runs the held operations and returns their number.
     pub fn release(&self) -> usize {
         self.0.gate.release()
     }
 
-    /// The same for a node that was killed: held writes and changes of names are not done.
+    /// Releases the hold after the node was killed: held fsyncs run, other operations are
+    /// discarded.
     pub fn release_killed(&self) {
         self.0.gate.release_syncs();
     }
 
-    /// How many fsyncs the disk was asked for.
+    /// Returns the number of fsyncs that the node has requested.
     pub fn fsyncs(&self) -> u64 {
         self.0.gate.seen()
     }
 
-    /// How many operations of the node's processes failed because of what was wrong with the disk,
-    /// since this was asked last.
+    /// Returns and resets the number of the node's operations that failed because of a fault.
     pub fn take_failures(&self) -> u64 {
         self.0.failures.swap(0, Ordering::AcqRel)
     }
 
-    /// What a clean power cut would leave of a file, by its path below the mount; `None` if it
-    /// would leave no such file.
+    /// Returns the contents that a file would have after a clean power cut; `None` if it would not
+    /// exist. `path` is relative to the mount point.
     ///
     /// # Errors
     /// If the backing store fails.
@@ -297,7 +294,7 @@ impl Disk {
 }
 
 impl Served {
-    /// Whether the mount is gone.
+    /// Returns whether the serving thread has exited because the mount is gone.
     pub fn is_over(&self) -> bool {
         self.thread.is_finished()
     }
@@ -305,10 +302,10 @@ impl Served {
     /// Waits until the mount is gone.
     ///
     /// # Errors
-    /// If it did not end by itself.
+    /// If the serving thread failed or panicked.
     pub fn join(self) -> Result<()> {
         match self.thread.join() {
-            // A mount that goes while a request is on its way is aborted.
+            // Unmounting with a request in flight aborts the connection, which is not an error.
             Ok(Err(error)) if error.raw_os_error() == Some(libc::ECONNABORTED) => Ok(()),
             Ok(ended) => ended.map_err(Error::system("serve a FUSE disk")),
             Err(_) => Err(Error::Unusable("the thread of a FUSE disk panicked".into())),
@@ -325,14 +322,14 @@ impl Shared {
         self.age.load(Ordering::Acquire)
     }
 
-    /// The core, for a mount of this age.
+    /// Locks the file system for a mount of `epoch`; fails with `EIO` if the power was cut since.
     pub(super) fn core_of(&self, age: u64) -> io::Result<MutexGuard<'_, Core>> {
         let core = self.core();
-        // Under the lock: a power cut changes the age under it.
+        // Compare under the lock, because a power cut changes the epoch while holding it.
         if self.age() == age { Ok(core) } else { Err(errno(libc::EIO)) }
     }
 
-    /// What is wrong now; `None` if nothing is.
+    /// Returns the active faults; `None` if the disk is healthy.
     pub(super) fn trouble(&self) -> Option<Trouble> {
         if self.is_well.load(Ordering::Acquire) {
             return None;
@@ -340,13 +337,13 @@ impl Shared {
         Some(self.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone())
     }
 
-    /// Does an operation on so many bytes now, or later on a slow disk.
+    /// Runs an operation of `bytes` bytes now, or after a delay if the disk is slow.
     pub(super) fn schedule(&self, trouble: Option<&Trouble>, bytes: u64, of_node: bool, job: Job) {
         match trouble.map_or(Duration::ZERO, |trouble| self.wait_of(trouble, bytes, of_node)) {
             Duration::ZERO => job(),
             wait => {
                 self.later.after(wait, job);
-                // It was healed in between.
+                // The slowdown may have been healed since `faults` was read.
                 let now = self.trouble().unwrap_or_default();
                 if trouble.is_some_and(|trouble| !trouble.is_as_slow_as(&now)) {
                     self.hurry();
@@ -355,14 +352,14 @@ impl Shared {
         }
     }
 
-    /// Nothing waits any longer for a slowness that is over: with a rate of 1 KiB/s one operation
-    /// may have had a minute to go.
+    /// Runs all delayed operations now that the slowdown has changed. At 1 KiB/s, one of them could
+    /// otherwise wait for another minute.
     fn hurry(&self) {
         *self.busy_until.lock().unwrap_or_else(PoisonError::into_inner) = None;
         self.later.hurry();
     }
 
-    /// With a rate, one operation is done after the other.
+    /// Reserves time for an operation and returns its delay. A rate limit serialises operations.
     fn wait_of(&self, trouble: &Trouble, bytes: u64, of_node: bool) -> Duration {
         let delay = Duration::from_micros(trouble.delay_us);
         let Some(rate) = trouble.bytes_per_s.filter(|_| bytes > 0) else {
@@ -380,17 +377,17 @@ impl Shared {
         delay + (done - now)
     }
 
-    /// How many bytes more a packed disk may hold.
+    /// Returns the free space under the `packed` fault.
     pub(super) fn room(&self) -> u64 {
         self.limit().saturating_sub(self.core().used_bytes())
     }
 
-    /// How many bytes a packed disk may hold.
+    /// Returns the disk's capacity in bytes under the `packed` fault.
     pub(super) fn limit(&self) -> u64 {
         self.limit.load(Ordering::Acquire)
     }
 
-    /// The seed by which this write goes astray, if it does. Every write of a probe does.
+    /// Returns a seed if this write is to be misdirected. Under that fault, every probe write is.
     pub(super) fn goes_astray(&self, trouble: &Trouble, of_node: bool) -> Option<u64> {
         let misdirects = trouble.misdirects?;
         if !of_node {
@@ -401,7 +398,7 @@ impl Shared {
         is_due.then(|| misdirects.seed.wrapping_add(place))
     }
 
-    /// Does a write in another place than it should; `false` if there is none.
+    /// Applies a write at a wrong location; returns `false` if no such location exists.
     pub(super) fn misdirect(
         &self,
         core: &mut Core,
@@ -416,17 +413,17 @@ impl Shared {
             self.misplaced.fetch_add(1, Ordering::AcqRel);
             self.damaged.store(true, Ordering::Release);
         }
-        // The kernel holds the page of this very write until it is answered.
+        // Invalidate asynchronously: the kernel locks this write's page until it gets the reply.
         self.forgets.soon(&stale);
         Ok(true)
     }
 
-    /// Does the work of a sync when neither the slowness of the disk nor a held sync delays it. `ino` is
-    /// the file's; none: everything is synced.
+    /// Runs a sync's `job` after any slow-disk delay and any hold. `ino` is `None` for the whole
+    /// disk.
     pub(super) fn when_synced(self: &Arc<Self>, of_node: bool, ino: Option<u64>, job: Job) {
         let gated = Arc::clone(self);
         let pass = move || {
-            // Nobody waits for a probe's fsync.
+            // A probe's fsync is never held.
             if of_node {
                 gated.gate().pass(Act::Sync, &gated.asked_name(ino), job);
             } else {
@@ -436,13 +433,14 @@ impl Shared {
         self.schedule(self.trouble().as_ref(), 0, of_node, Box::new(pass));
     }
 
-    /// The path of a file or a folder, if somebody asks; that of the top folder always.
+    /// Returns the path of `ino` if the gate needs paths or it is the root; otherwise an empty
+    /// path.
     pub(super) fn asked_name(&self, ino: Option<u64>) -> PathBuf {
         let ino = ino.filter(|ino| *ino == ROOT || self.gate.wants() != Wants::Syncs);
         ino.and_then(|ino| self.core().path_of(ino)).unwrap_or_default()
     }
 
-    /// Syncs a file or a directory, if nothing is wrong with that.
+    /// Syncs a file or directory, unless a fault makes the sync fail.
     pub(super) fn sync(
         &self,
         age: u64,
@@ -455,14 +453,15 @@ impl Shared {
         core.sync(ino, only_data)
     }
 
-    /// Syncs everything for a process of the node, if nothing is wrong with that.
+    /// Syncs the whole disk on behalf of the node, unless a fault makes the sync fail.
     pub(super) fn sync_whole(&self, age: u64) -> io::Result<()> {
         let mut core = self.core_of(age)?;
         self.unless_broken(true, || core.fail_whole_sync(PROBE.as_ref()))?;
         core.sync_whole(PROBE.as_ref())
     }
 
-    /// The error of a sync on a disk that fails them; `drops` says whether it had anything to drop.
+    /// Fails with `EIO` if a fault affects this sync. `drop_dirty` drops the dirty pages and
+    /// returns whether there were any.
     fn unless_broken(&self, of_node: bool, drops: impl FnOnce() -> bool) -> io::Result<()> {
         let trouble = self.trouble().unwrap_or_default();
         let broken = trouble.error(Operation::Sync, false).is_some();
@@ -488,8 +487,8 @@ mod tests {
 
     use super::*;
 
-    /// A node that keeps a narrow disk busy makes a probe wait for its turn, which says nothing of
-    /// the disk's rate.
+    /// On a rate-limited disk, a probe queues behind the node's I/O. That time must not count
+    /// towards the measured rate.
     #[test]
     fn tells_what_a_probe_waits_for_others_from_what_it_takes_itself() {
         let folder = tempfile::tempdir().unwrap();

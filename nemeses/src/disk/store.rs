@@ -1,8 +1,8 @@
-//! The backing of a disk: every file's bytes under its number, and a mirror of the names as they
-//! are now, by hard links.
+//! The backing storage of a simulated disk: each file's contents under its inode number, and a
+//! hard-linked mirror of the current directory tree.
 //!
-//! Numbers make a file findable whatever happens to its names: unlinked, renamed, lost in a power
-//! cut. The mirror is for whoever looks from outside, during the run and after it.
+//! Inode numbers keep a file reachable after it is unlinked, renamed or lost in a power cut. The
+//! mirror lets users inspect the files from outside, during and after the run.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io;
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use super::names::Ino;
 
-/// Where the bytes are.
+/// The host directories that hold a simulated disk's file contents and its mirror.
 #[derive(Clone, Debug)]
 pub(super) struct Store {
     objects: PathBuf,
@@ -19,8 +19,7 @@ pub(super) struct Store {
 }
 
 impl Store {
-    /// Uses two folders of one file system; both are made if they are missing, and what is left of
-    /// an earlier life in `objects` goes.
+    /// Creates both directories if needed, and clears `objects`. They must be on one file system.
     pub(super) fn new(objects: &Path, mirror: &Path) -> io::Result<Store> {
         if objects.try_exists()? {
             fs::remove_dir_all(objects)?;
@@ -46,14 +45,13 @@ impl Store {
         fs::remove_file(self.object(ino))
     }
 
-    /// Takes a file over that stands in the mirror already.
+    /// Registers a file that already exists in the mirror as the contents of `ino`.
     pub(super) fn adopt(&self, ino: Ino, at: &Path) -> io::Result<()> {
         fs::hard_link(self.mirror.join(at), self.object(ino))
     }
 
     pub(super) fn set_mode(&self, ino: Ino, mode: u16) -> io::Result<()> {
-        // Our own right to read and write stays: the kernel checks the mode that we tell it, we
-        // check none.
+        // Keep the backing file readable and writable; the kernel enforces the mode reported to it.
         fs::set_permissions(self.object(ino), Permissions::from_mode(u32::from(mode) | 0o600))
     }
 
@@ -78,7 +76,6 @@ impl Store {
         fs::rename(self.mirror.join(from), self.mirror.join(to))
     }
 
-    /// Empties the mirror.
     pub(super) fn hide_all(&self) -> io::Result<()> {
         for entry in fs::read_dir(&self.mirror)? {
             let entry = entry?;

@@ -1,4 +1,4 @@
-//! What is wrong with a disk: plain data, composed of all faults in force.
+//! The fault state of a disk as plain data, combined from all active faults.
 
 use std::collections::BTreeSet;
 use std::num::{NonZeroU32, NonZeroU64};
@@ -111,10 +111,10 @@ fn is_zero(value: &u64) -> bool {
     *value == 0
 }
 
-/// The worse of each, and the sum of the delays.
+/// Combines two fault states by taking the worse value of each field and adding the delays.
 impl Compose for Trouble {
     fn and(&mut self, other: &Trouble) {
-        // Both lose what is not durable: the first cut did, and there is nothing left for a second.
+        // The first power cut wins; it leaves no unsynced data for a second one to lose.
         self.power = self.power.or(other.power);
         self.sync = self.sync.max(other.sync);
         self.broken.extend(&other.broken);
@@ -122,40 +122,40 @@ impl Compose for Trouble {
         self.packed |= other.packed;
         self.read_only |= other.read_only;
         self.bytes_per_s = [self.bytes_per_s, other.bytes_per_s].into_iter().flatten().min();
-        // Damage of two faults is done when each begins; what is kept here only tells one from
-        // another.
+        // Each fault corrupts data when it starts; the value kept here only serves to detect a
+        // change.
         self.rot = self.rot.clone().max(other.rot.clone());
         self.misdirects = self.misdirects.max(other.misdirects);
         self.delay_us = self.delay_us.saturating_add(other.delay_us);
     }
 }
 
-/// How long so many bytes take at a rate.
+/// Returns the time needed to transfer `bytes` at `rate` bytes per second.
 pub(super) fn time_of(bytes: u64, rate: NonZeroU64) -> Duration {
     Duration::from_nanos(bytes.saturating_mul(1_000_000_000) / rate)
 }
 
 impl Trouble {
-    /// Whether it may refuse to write or to make a file.
+    /// Returns whether writes or file creation may fail.
     #[must_use]
     pub fn refuses_writes(&self) -> bool {
         self.full || self.packed || self.read_only || !self.broken.is_empty()
     }
 
-    /// Whether nothing can be seen of a power cut: the bytes that it has to take and to keep cannot
-    /// be left on such a disk, or not where they belong.
+    /// Returns whether a power cut cannot be verified, because the probe cannot reliably write its
+    /// records to this disk.
     #[must_use]
     pub fn hides_a_power_cut(&self) -> bool {
         self.refuses_writes() || self.sync == Some(SyncTrouble::Fails) || self.misdirects.is_some()
     }
 
-    /// Whether syncs succeed and do nothing.
+    /// Returns whether syncs report success without making anything durable.
     #[must_use]
     pub fn lies(&self) -> bool {
         self.sync == Some(SyncTrouble::Lies)
     }
 
-    /// Whether a node that keeps its promises may end because of it.
+    /// Returns whether a correct node may exit because of these faults.
     #[must_use]
     pub fn may_end_a_node(&self) -> bool {
         self.sync == Some(SyncTrouble::Fails)
@@ -166,34 +166,34 @@ impl Trouble {
             || self.damages()
     }
 
-    /// Whether it does damage that stays.
+    /// Returns whether these faults corrupt data permanently.
     #[must_use]
     pub fn damages(&self) -> bool {
         self.rot.is_some() || self.misdirects.is_some()
     }
 
-    /// Whether a write of few bytes succeeds, somewhere.
+    /// Returns whether a small overwrite succeeds, even if it is misdirected.
     pub(super) fn lets_write(&self) -> bool {
         self.error(Operation::Write, false).is_none() && !self.packed
     }
 
-    /// How long an operation on so many bytes takes at least.
+    /// Returns the minimum duration of an operation of `bytes` bytes.
     pub(super) fn least_time(&self, bytes: u64) -> Duration {
         let of_rate = self.bytes_per_s.map_or(Duration::ZERO, |rate| time_of(bytes, rate));
         of_rate + Duration::from_micros(self.delay_us)
     }
 
-    /// Whether operations take as long as on another disk.
+    /// Returns whether both states have the same delay and rate limit.
     pub(super) fn is_as_slow_as(&self, other: &Trouble) -> bool {
         (self.delay_us, self.bytes_per_s) == (other.delay_us, other.bytes_per_s)
     }
 
-    /// Whether its operations take longer.
+    /// Returns whether a delay or a rate limit is active.
     pub(super) fn is_slow(&self) -> bool {
         self.delay_us > 0 || self.bytes_per_s.is_some()
     }
 
-    /// Whether it is slow at most.
+    /// Returns whether a slowdown is the only active fault.
     pub(super) fn is_only_slow(&self) -> bool {
         let slow = Trouble {
             delay_us: self.delay_us,
@@ -203,14 +203,14 @@ impl Trouble {
         *self == slow && *self != Trouble::default()
     }
 
-    /// The same but for the power, which is no matter of single operations.
+    /// Returns this state without its power cut, which does not apply to individual operations.
     #[must_use]
     pub fn with_power(&self) -> Trouble {
         Trouble { power: None, ..self.clone() }
     }
 
-    /// The error an operation fails with at once, if it does; `grows` says whether it needs more
-    /// room.
+    /// Returns the errno with which `operation` fails, if any. `grows` says whether it needs more
+    /// space.
     pub(super) fn error(&self, operation: Operation, grows: bool) -> Option<i32> {
         if self.broken.contains(&operation) {
             Some(libc::EIO)

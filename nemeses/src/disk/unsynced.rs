@@ -1,10 +1,10 @@
-//! What of one file is not durable: which sectors were written, what stood there before, and how
-//! long the file was.
+//! The undo log of one file: which sectors were written since the last sync, their previous
+//! contents, and the previous length.
 //!
-//! Writes go to the backing file at once; here is kept what is needed to take them back. An append
-//! costs no bytes, since nothing stood there. Of a sector that was written several times a power
-//! cut leaves the last durable content or the newest, never one between: fewer states than a disk
-//! can make, and each of them legal.
+//! Writes go to the backing file at once, so only undo data is kept here, and appends need none.
+//! After a power cut, a sector that was written several times holds either its durable or its
+//! newest contents. A real disk could also leave a version in between, so these states are a subset
+//! of the legal ones.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -15,56 +15,57 @@ use std::time::Instant;
 use super::dice::Dice;
 use super::rules::Rules;
 
-/// Bytes that a disk writes as one (the smallest unit of any disk sold; disks with 4 KiB sectors
-/// tear less).
+/// The atomic write unit in bytes: the smallest of any disk sold. Disks with 4 KiB sectors tear
+/// less.
 pub(super) const SECTOR: u64 = 512;
-/// Bytes whose old content is kept together; also a block of ext4.
+/// The unit in which previous contents are saved; also ext4's block size.
 pub(super) const PAGE: u64 = 4096;
 
-/// A page of which something is not durable, or which a truncation that is not durable has cut off.
+/// Undo data for a page that has unsynced writes or was cut off by an unsynced truncation.
 #[derive(Clone, Debug)]
 struct Page {
-    /// Its durable content; `None` if that is zeros.
+    /// The page's durable contents; `None` if they are all zeros.
     old: Option<Box<[u8]>>,
-    /// One bit per sector that was written.
+    /// Bit mask of the sectors that were written.
     written: u8,
-    /// How far each sector was written, in bytes from the page's begin: a file that has it is at
-    /// least so long.
+    /// End of the written data in each sector, as an offset in the page. If the sector survives,
+    /// the file reaches at least that far.
     ends: [u64; 8],
-    /// Sequences of the first and the last of these writes.
+    /// Sequence number of the first unsynced write; `last` is that of the latest.
     first: u64,
     last: u64,
-    /// A failed fsync has marked it clean: reads show it, the disk will never have it.
+    /// Whether a failed fsync marked the page clean, so that reads see it but it never becomes
+    /// durable.
     dropped: bool,
 }
 
-/// What of a file is not durable.
+/// The undo log for one file's unsynced writes and resizes.
 #[derive(Clone, Debug)]
 pub(super) struct Unsynced {
     durable_length: u64,
-    /// The shortest it has been since: what lies behind was cut off.
+    /// The file's minimum length since the last sync; data beyond it was truncated.
     lowest_length: u64,
-    /// Its length by resizes alone, without what writes added.
+    /// The length set by the last resize, ignoring later appends.
     resized_length: u64,
-    /// Sequences of the first and the last resize.
+    /// Sequence numbers of the first and last unsynced resize.
     resized: Option<(u64, u64)>,
     pages: BTreeMap<u64, Page>,
-    /// When the file first changed after it was last durable as a whole.
+    /// Time of the first change since the file was last fully durable.
     pub(super) since: Instant,
 }
 
-/// What a power cut decides about a file before its sectors are drawn.
+/// Constraints that the journal's surviving entries place on a file's state after a power cut.
 pub(super) struct Verdict {
-    /// Whether its resizes survive; `None` leaves it to chance.
+    /// Whether the file's resizes survive; `None` to decide at random.
     pub(super) resizes: Option<bool>,
-    /// Writes before this sequence are on the disk whatever happens.
+    /// Writes with a lower sequence number always survive.
     pub(super) bytes_before: u64,
-    /// The first step of an ordered journal that is lost: blocks added after it cannot have been.
+    /// Sequence number of the first lost entry of an ordered journal; blocks added later are lost.
     pub(super) journal_ends: u64,
     pub(super) rules: Rules,
 }
 
-/// What has to be done to a backing file to show what a power cut left.
+/// The writes and truncation that bring a backing file to its state after a power cut.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Image {
     pub(super) writes: Vec<(u64, Vec<u8>)>,
@@ -84,38 +85,38 @@ impl Unsynced {
         }
     }
 
-    /// How much of the file is sure to stay.
+    /// Returns the length of the prefix that is certain to survive a power cut.
     pub(super) fn durable_length(&self) -> u64 {
         self.durable_length.min(self.lowest_length)
     }
 
-    /// Whether these bytes are the same now and after a power cut.
+    /// Returns whether a power cut would leave this byte range unchanged.
     pub(super) fn is_clean(&self, offset: u64, count: u64) -> bool {
         let pages = offset / PAGE..(offset + count).div_ceil(PAGE);
         offset + count <= self.durable_length() && self.pages.range(pages).next().is_none()
     }
 
-    /// Bytes of old content that are kept.
+    /// Returns the total size of the saved previous contents.
     pub(super) fn kept_bytes(&self) -> usize {
         self.pages.values().filter_map(|page| page.old.as_ref()).map(|old| old.len()).sum()
     }
 
-    /// How many sectors were written.
+    /// Returns the number of sectors with unsynced writes.
     pub(super) fn written_sectors(&self) -> u64 {
         self.pages.values().map(|page| u64::from(page.written.count_ones())).sum()
     }
 
-    /// Sequences of the first and the last resize that are not durable.
+    /// Returns the sequence numbers of the first and last unsynced resize.
     pub(super) fn resized(&self) -> Option<(u64, u64)> {
         self.resized
     }
 
-    /// Whether a reader could not find the bytes again without a change of the file's length.
+    /// Returns whether the file's size has unsynced changes, which `fdatasync` must commit too.
     pub(super) fn length_differs(&self, length: u64) -> bool {
         self.resized.is_some() || length != self.durable_length
     }
 
-    /// To be called before bytes are written; returns how many bytes of old content were saved.
+    /// Records a write before it is applied, and returns how many bytes of undo data it saved.
     pub(super) fn before_write(
         &mut self,
         file: &File,
@@ -144,7 +145,7 @@ impl Unsynced {
         Ok(saved)
     }
 
-    /// To be called before the file is given another length.
+    /// Records a resize before it is applied, saving any durable pages that it truncates.
     pub(super) fn before_resize(
         &mut self,
         file: &File,
@@ -194,8 +195,8 @@ impl Unsynced {
         Ok(saved)
     }
 
-    /// A successful fsync: all is durable but for pages that a failed one dropped. `None` if
-    /// nothing is left.
+    /// Applies a successful fsync. Returns the pages that an earlier failed fsync dropped, which
+    /// stay unsynced, or `None` if there are none.
     pub(super) fn commit(mut self, length: u64) -> Option<Unsynced> {
         let lowest = self.lowest_length;
         self.pages.retain(|_, page| page.dropped && page.written != 0);
@@ -206,8 +207,8 @@ impl Unsynced {
         (!self.pages.is_empty()).then_some(self)
     }
 
-    /// A failed fsync: every written page is marked clean though it is not on the disk (Rebello et
-    /// al., USENIX ATC 2020). `false` if there is no such page.
+    /// Applies a failed fsync: marks every dirty page clean without writing it (Rebello et al.,
+    /// USENIX ATC 2020). Returns `false` if no page was dirty.
     pub(super) fn drop_pages(&mut self) -> bool {
         let mut any = false;
         for page in self.pages.values_mut().filter(|page| page.written != 0 && !page.dropped) {
@@ -217,8 +218,8 @@ impl Unsynced {
         any
     }
 
-    /// Takes the dropped pages away that this range touches, and says what the disk has in their
-    /// place: a read that comes as far as the disk finds them evicted from the cache.
+    /// Evicts the dropped pages in this range and returns their offsets and on-disk contents. A
+    /// read that reaches the disk means that the page cache no longer has them.
     pub(super) fn evict_dropped(
         &mut self,
         offset: u64,
@@ -237,7 +238,7 @@ impl Unsynced {
             let Some(page) = self.pages.remove(&number) else { continue };
             let start = number * PAGE;
             let count = length.saturating_sub(start).min(PAGE);
-            // What a truncation has cut off since is not on the disk either.
+            // Data that was truncated in the meantime reads as zeros.
             let mut bytes = page.old_bytes(0, count);
             let kept = usize::try_from(self.lowest_length.saturating_sub(start).min(count))
                 .expect("within a page");
@@ -247,8 +248,8 @@ impl Unsynced {
         on_disk
     }
 
-    /// A commit of the journal on behalf of something else: resizes are durable, and the bytes
-    /// written before `bytes_before`. `None` if nothing is left.
+    /// Applies a journal commit caused by another file: resizes and the writes before
+    /// `durable_before` become durable. Returns `None` if nothing unsynced remains.
     pub(super) fn commit_journal(mut self, length: u64, bytes_before: u64) -> Option<Unsynced> {
         let mut durable = self.durable_length;
         if self.resized.is_some() {
@@ -276,7 +277,8 @@ impl Unsynced {
         self.resized = None;
     }
 
-    /// The last write to a page that is on the disk because it was written before `bytes_before`.
+    /// Returns the sequence number of the last write to any page first written before
+    /// `durable_before`.
     pub(super) fn last_write_of_pages_before(&self, bytes_before: u64) -> Option<u64> {
         let pages = self
             .pages
@@ -285,7 +287,7 @@ impl Unsynced {
         pages.map(|page| page.last).max()
     }
 
-    /// What a power cut leaves of a file that is `length` bytes long now.
+    /// Computes the effect of a power cut on the file, whose current size is `length`.
     pub(super) fn lose(&self, length: u64, verdict: &Verdict, dice: &mut Dice) -> Image {
         let resizes = self.resized.is_some() && verdict.resizes.unwrap_or_else(|| dice.keeps());
         if self.lowest_length < self.durable_length && !resizes {
@@ -300,7 +302,7 @@ impl Unsynced {
                 image.length = image.length.max(number * PAGE + page.end_of(kept));
             }
         }
-        // A length may reach the disk before the bytes do: then the file ends in zeros.
+        // The new length may reach the disk before the data, leaving zeros at the end of the file.
         if verdict.rules == Rules::PosixStrict && self.durable_length < length && dice.keeps() {
             image.length = length;
         }
@@ -308,8 +310,7 @@ impl Unsynced {
         image
     }
 
-    /// Which of a page's written sectors survive, and whether they make the file longer where they
-    /// reach behind its end.
+    /// Chooses which of a page's written sectors survive, and whether they may extend the file.
     fn draw_sectors(
         &self,
         number: u64,
@@ -331,8 +332,8 @@ impl Unsynced {
         if verdict.rules == Rules::PosixStrict || stays_inside {
             return (dice.some_of(page.written), true);
         }
-        // A block that is new to the file appears whole, once the journal knows of it; only what
-        // stood there before can be torn.
+        // A newly allocated block appears atomically with its journal entry; only existing data can
+        // be torn.
         if page.last < verdict.journal_ends && dice.keeps() {
             (page.written, true)
         } else {
@@ -340,7 +341,7 @@ impl Unsynced {
         }
     }
 
-    /// All as it was.
+    /// Returns the patch that undoes every unsynced change.
     fn revert(&self) -> Image {
         let mut image = Image { length: self.durable_length, ..Image::default() };
         for (&number, page) in &self.pages {
@@ -354,7 +355,8 @@ impl Unsynced {
         image
     }
 
-    /// The bytes that a clean power cut would leave of `current`, the file's content now.
+    /// Returns the contents that a clean power cut would leave, given the file's `current`
+    /// contents.
     pub(super) fn durable_bytes(&self, current: &[u8]) -> Vec<u8> {
         let image = if self.lowest_length < self.durable_length {
             self.revert()
@@ -380,7 +382,8 @@ impl Unsynced {
 }
 
 impl Page {
-    /// How far the last of these sectors was written, in bytes from the page's begin; 0 for none.
+    /// Returns the end of the data written to `sectors`, as an offset in the page; 0 if there is
+    /// none.
     fn end_of(&self, sectors: u8) -> u64 {
         (0..8)
             .filter(|sector| sectors & 1 << sector != 0)
@@ -389,7 +392,7 @@ impl Page {
             .unwrap_or(0)
     }
 
-    /// Its old content from sector `from` on, `count` bytes, with zeros behind what is known.
+    /// Returns `count` bytes of the previous contents from sector `from`, padded with zeros.
     fn old_bytes(&self, from: u64, count: u64) -> Vec<u8> {
         let (start, count) = (
             usize::try_from(from * SECTOR).expect("within a page"),
@@ -401,7 +404,7 @@ impl Page {
         bytes
     }
 
-    /// Makes everything from the `keep`-th byte on zeros.
+    /// Zeroes the saved previous contents from offset `keep` on.
     fn cut_old(&mut self, keep: u64) {
         if let Some(old) = &mut self.old
             && keep < old.len() as u64
@@ -411,7 +414,7 @@ impl Page {
         }
     }
 
-    /// Puts back the written sectors that are not kept.
+    /// Adds writes to `patch` that restore the written sectors that are not in the mask `kept`.
     fn lose(&self, number: u64, kept: u8, lowest: u64, image: &mut Image) {
         for sector in (0..8).filter(|sector| self.written & !kept & 1 << sector != 0) {
             let start = number * PAGE + sector * SECTOR;
@@ -425,7 +428,7 @@ impl Page {
     }
 }
 
-/// Bits `from..to` of a byte.
+/// Returns a byte in which the bits `from..to` are set.
 fn mask(from: u64, to: u64) -> u8 {
     let ones = |n: u64| u8::try_from((1u16 << n.min(8)) - 1).expect("at most eight ones");
     ones(to) & !ones(from)

@@ -1,4 +1,5 @@
-//! A write request: whose it is, where its bytes land, and the sync that may be part of it.
+//! Handles FUSE write requests: attributes each to the node or a probe, applies disk faults, and
+//! runs the sync that `O_SYNC` or `O_DSYNC` implies.
 
 use std::io;
 use std::sync::Arc;
@@ -11,19 +12,19 @@ use super::gate::Act;
 use super::names::ROOT;
 use super::probe::FILE as PROBE;
 
-/// What the kernel asks to be written.
+/// The arguments of a FUSE write request.
 pub(super) struct Write<'a> {
     pub(super) ino: INodeNo,
     pub(super) offset: u64,
     pub(super) data: &'a [u8],
     /// The flags of the open file, with those of this call, such as `RWF_DSYNC`.
     pub(super) open_flags: i32,
-    /// Whether the kernel writes back what it had cached, such as mapped memory.
+    /// Whether this is page-cache write-back, for example of mapped memory.
     pub(super) is_write_back: bool,
 }
 
 impl Requests {
-    /// Does a write and answers it.
+    /// Performs the write, subject to the active disk faults, and sends the FUSE reply.
     pub(super) fn write_bytes(&self, request: &Request, write: &Write<'_>, reply: ReplyWrite) {
         let Write { ino, offset, data, open_flags, is_write_back } = *write;
         let count = u32::try_from(data.len()).unwrap_or(u32::MAX);
@@ -33,12 +34,12 @@ impl Requests {
             Ok(()) => reply.written(count),
             Err(error) => reply.error(error.into()),
         });
-        // What the kernel writes back was written earlier: no kill takes that back.
+        // Write-back carries data that the node wrote earlier, so a kill cannot prevent it.
         let act =
             (!is_write_back).then(|| self.asked_act(request, Act::Write, (ino, None))).flatten();
         let trouble = self.shared.trouble();
         if trouble.is_none() && act.is_none() {
-            // The usual way, without a copy of the bytes.
+            // Fast path: no fault is active, so the data need not be copied.
             return answer(self.quick(|core| write(core, data)));
         }
         let trouble = trouble.unwrap_or_default();
@@ -67,8 +68,8 @@ impl Requests {
         self.on_disk_after(act, of_node, Asked::to_write(u64::from(count), grows), work, answer);
     }
 
-    /// What follows a write with these open flags. With `O_DSYNC`, `O_SYNC` or `RWF_DSYNC` that is a sync
-    /// like any other, which can be held, fail or lose its power, and only then the answer.
+    /// Wraps the reply callback so that a write with `O_DSYNC`, `O_SYNC` or `RWF_DSYNC` is synced
+    /// before the reply. Like any sync, this one can be stalled, fail or be hit by a power loss.
     fn then_sync_if<A: FnOnce(io::Result<()>) + Send + 'static>(
         &self,
         flags: i32,
@@ -88,8 +89,8 @@ impl Requests {
         }
     }
 
-    /// Whether a write is the node's. Most kernels send the write-back of mapped memory without a pid, so
-    /// there the file decides.
+    /// Returns whether the write comes from the node rather than a probe. Most kernels send
+    /// write-back of mapped memory without a pid, so write-back is attributed by its inode.
     fn is_write_of_node(&self, pid: u32, ino: INodeNo, is_write_back: bool) -> bool {
         if !is_write_back {
             return pid != 0;

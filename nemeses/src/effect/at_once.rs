@@ -1,10 +1,9 @@
-//! The same question to many links at once. An answer is mostly waiting: one after another, thirty
-//! slow links would take a minute.
+//! Probes many links in parallel. A probe mostly waits, so thirty slow links would take a minute in
+//! sequence.
 
-/// Threads at once.
 const THREADS_MAX: usize = 64;
 
-/// What `ask` says of each item, in their order.
+/// Applies `probe` to the items on parallel threads and returns the results in input order.
 pub(super) fn ask_all<T: Send, A: Send>(
     items: impl IntoIterator<Item = T>,
     ask: impl Fn(T) -> A + Sync,

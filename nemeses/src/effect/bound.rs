@@ -1,32 +1,32 @@
-//! What a link of a given quality must do to a flow, as bounds on counts: tight enough to tell a
-//! fault from none, wide enough for chance.
+//! Computes the range in which a probe measurement must lie for a given link quality. The ranges
+//! are narrow enough to detect a fault and wide enough for random variation.
 //!
-//! A count that chance decides must lie within five standard deviations of its mean: a false alarm
-//! in two million probes. Where another fault on the same link adds losses or waits of its own,
-//! only the lower bound holds.
+//! A random count must lie within five standard deviations of its mean, which gives about one false
+//! alarm in two million probes. If another fault on the link adds loss or delay, only the lower
+//! bound applies.
 
 use serde::{Deserialize, Serialize};
 
 use crate::link::{Burst, CERTAIN_PPM, Quality};
 
 const DEVIATIONS: f64 = 5.0;
-/// Datagrams of a flow that shows chance, at least; a probe of a small share takes more, so that
-/// sixty are hit.
+/// Minimum number of datagrams in a flow that measures a probability. A low probability needs a
+/// longer flow, so that about sixty datagrams are affected.
 const FLOW_MIN: u32 = 1000;
 const FLOW_MAX: u32 = 10_000;
 const HITS: u32 = 60;
 
-/// A figure and where it must lie.
+/// A measured value and the inclusive range in which it is expected to lie.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Bound {
-    /// What was counted or measured, with its unit.
+    /// Name of the measured quantity, with its unit.
     pub what: String,
-    /// What it was.
+    /// The measured value.
     pub seen: u64,
-    /// At least so much was expected.
+    /// Inclusive lower bound.
     pub least: u64,
-    /// At most so much was; `None`: any.
+    /// Inclusive upper bound, or `None` if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub most: Option<u64>,
 }
@@ -36,15 +36,15 @@ impl Bound {
         Bound { what: what.into(), seen, least, most }
     }
 
-    /// Whether it lies there.
+    /// Returns whether the measured value lies within the expected range.
     #[must_use]
     pub fn holds(&self) -> bool {
         self.seen >= self.least && self.most.is_none_or(|most| self.seen <= most)
     }
 }
 
-/// How many datagrams show shares of packets, each with its variance factor; all shares that are
-/// not 0 are to be shown.
+/// Returns the number of datagrams needed to measure all given probabilities, or 0 if all are 0.
+/// Each entry is a probability in ppm and its variance factor.
 pub(super) fn flow_length(shares: &[(u32, f64)]) -> u32 {
     let shown = shares.iter().filter(|(share_ppm, _)| *share_ppm > 0);
     let lengths = shown.map(|(share_ppm, variance)| {
@@ -54,8 +54,8 @@ pub(super) fn flow_length(shares: &[(u32, f64)]) -> u32 {
     if most > 0.0 { (most as u32).clamp(FLOW_MIN, FLOW_MAX) } else { 0 }
 }
 
-/// Where the count of hits among `n` must lie. Of a share of 0 a few may be hit by accident: a full
-/// buffer of a loaded machine.
+/// Returns the expected range of the number of affected datagrams out of `n`. A probability of 0
+/// still allows a few, because buffers can overflow on a loaded machine.
 pub(super) fn binomial(n: u32, share_ppm: u32, variance_factor: f64) -> (u64, Option<u64>) {
     if share_ppm == 0 {
         return (0, Some(u64::from(n / 1000 + 5)));
@@ -67,18 +67,18 @@ pub(super) fn binomial(n: u32, share_ppm: u32, variance_factor: f64) -> (u64, Op
     ((mean - reach).max(0.0).floor() as u64, Some((mean + reach).ceil() as u64))
 }
 
-/// By how much the variance of a count is greater than that of independent trials, for losses in
-/// bursts: with correlation r of neighbours, in the long run (1 + r) / (1 - r).
+/// Returns the factor by which burst loss raises the variance over independent trials. With
+/// correlation r between consecutive packets, the factor tends to (1 + r) / (1 - r).
 pub(super) fn burst_variance(burst: Option<Burst>) -> f64 {
     let Some(burst) = burst else { return 1.0 };
     let turns = f64::from(burst.enter_ppm + burst.leave_ppm) / f64::from(CERTAIN_PPM);
-    // A chain that turns more often than not has less variance than chance; count it as chance.
+    // A negatively correlated Markov chain has a factor below 1; treat it as independent trials.
     ((2.0 - turns) / turns.max(f64::EPSILON)).max(1.0)
 }
 
-/// Where the median time one way must lie, in microseconds. A heal is told from no heal by half of
-/// what went away; a machine may be so slow that a fault delays more than asked, which is no reason
-/// to doubt it.
+/// Returns the expected range of the median one-way latency, in microseconds. A heal must remove at
+/// least half of the delay it should. An injection has no upper bound, because a slow machine adds
+/// delay of its own.
 pub(super) fn delay(before: &Quality, now: &Quality) -> (u64, Option<u64>) {
     let spread = 3 * now.jitter_us;
     let least = now.delay_us.saturating_sub(spread);
@@ -89,12 +89,12 @@ pub(super) fn delay(before: &Quality, now: &Quality) -> (u64, Option<u64>) {
     (least, most.filter(|_| !adds_waits(now)))
 }
 
-/// Whether packets may be missing or late for reasons that have no share or length.
+/// Returns whether a rate limit, flap or stall can drop or delay packets by an unknown amount.
 pub(super) fn adds_waits(quality: &Quality) -> bool {
     quality.rate.is_some() || quality.flap.is_some() || quality.stall.is_some()
 }
 
-/// Whether packets may be missing, or damaged, by chance.
+/// Returns whether the link randomly drops or corrupts packets.
 pub(super) fn adds_losses(quality: &Quality) -> bool {
     quality.mean_loss_ppm() > 0 || quality.corrupt_ppm > 0 || quality.corrupt_past_checksum_ppm > 0
 }

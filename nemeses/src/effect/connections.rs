@@ -1,4 +1,5 @@
-//! Proof of a reset: connections of our own over the link, opened before, and what becomes of them.
+//! Verifies reset faults: opens TCP connections over a link before the fault and checks afterwards
+//! that they were reset.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, SocketAddrV4, TcpListener, TcpStream};
@@ -8,12 +9,11 @@ use crate::link::Pair;
 use crate::patience::Patience;
 use crate::{Error, Result, Target, netns};
 
-/// How long a connection may take that is to be reset later; a lossy link may need some tries.
+/// Timeout for opening a probe connection; a lossy link may need retransmissions.
 const CONNECT_LIMIT: Duration = Duration::from_secs(2);
-/// Between two looks at a connection.
 const LOOK: Duration = Duration::from_millis(5);
 
-/// A connection from the sender of a link to its receiver, both ends in our hands.
+/// A TCP connection from a link's sender to its receiver. The prober owns both sockets.
 #[derive(Debug)]
 pub struct Connection {
     ends: [TcpStream; 2],
@@ -21,28 +21,27 @@ pub struct Connection {
     listener: TcpListener,
 }
 
-/// What came of an attempt to open one.
+/// The result of an attempt to open a probe connection.
 #[derive(Debug)]
 pub enum Opening {
-    /// It is there.
+    /// The connection is established.
     Open(Connection),
-    /// Somebody refused it.
+    /// The connection was refused or reset.
     Refused,
-    /// Nobody answered in time.
+    /// The attempt timed out, or failed for a reason other than a refusal.
     Late,
 }
 
-/// Who is at a link's ends.
 pub(super) fn target<'a>(ends: &'a [Target], id: &str) -> Result<&'a Target> {
     let found = ends.iter().find(|end| end.id == id);
     found.ok_or_else(|| Error::Unusable(format!("unknown network endpoint `{id}`")))
 }
 
 impl Connection {
-    /// Opens one, if it is let.
+    /// Tries to open a TCP connection over the link `pair`.
     ///
     /// # Errors
-    /// If a link has no such end, or its namespace cannot be entered.
+    /// If an endpoint of the link is unknown, or its namespace cannot be entered.
     pub fn open(ends: &[Target], pair: &Pair) -> Result<Opening> {
         let (from, to) = (target(ends, &pair.from)?, target(ends, &pair.to)?);
         let what = |what: &str| format!("{what} for a probe of link {pair}");
@@ -60,8 +59,8 @@ impl Connection {
             Err(error) if is_reset(&error) => return Ok(Opening::Refused),
             Err(_) => return Ok(Opening::Late),
         };
-        // It is established at the client, so it waits here, or its last ACK was lost and comes
-        // again.
+        // The client is connected, so the connection is in the accept queue, or will be once a lost
+        // final ACK is retransmitted.
         listener.set_nonblocking(true).map_err(Error::system(what("listen")))?;
         let limit = Patience::new(CONNECT_LIMIT);
         while !limit.is_over() {
@@ -78,8 +77,8 @@ impl Connection {
         Ok(Opening::Late)
     }
 
-    /// Whether both ends notice within a bound that the connection is gone. Both write, so that
-    /// whoever was not told by a first RST is by the answer to what it sends.
+    /// Returns whether both sockets see a reset within `timeout`. Both keep writing, so a socket
+    /// that missed the first RST provokes another.
     pub fn is_reset(&mut self, bound: Duration) -> bool {
         let limit = Patience::new(bound);
         let mut gone = [false; 2];
@@ -93,13 +92,14 @@ impl Connection {
         }
     }
 
-    /// Whether the connection still carries bytes both ways within a bound.
+    /// Returns whether the connection still delivers bytes in both directions within `timeout`.
     pub fn is_alive(&mut self, bound: Duration) -> bool {
         let [client, server] = &mut self.ends;
         carries(client, server, bound) && carries(server, client, bound)
     }
 
-    /// Whether a new connection to the same place is refused; `None` if neither happened in time.
+    /// Returns whether a new connection to the same listener is refused, or `None` if the attempt
+    /// is inconclusive, as on a timeout.
     ///
     /// # Errors
     /// If the namespace cannot be entered.
@@ -108,7 +108,7 @@ impl Connection {
         let outcome = netns::in_namespace(netns::open(&from.namespace)?, || {
             TcpStream::connect_timeout(&self.address.into(), CONNECT_LIMIT)
         })?;
-        // Whoever was accepted is taken from the queue and let go.
+        // Drain the accept queue in case the connection succeeded.
         let _ = self.listener.accept();
         Ok(match outcome {
             Ok(_) => Some(false),
@@ -139,7 +139,7 @@ fn is_gone(end: &mut TcpStream) -> bool {
         return is_reset(&error);
     }
     match end.read(&mut [0; 64]) {
-        // The other end was told first, and its kernel told us.
+        // EOF: the peer saw the reset first and closed the connection.
         Ok(0) => true,
         Ok(_) => false,
         Err(error) => is_reset(&error),
@@ -165,7 +165,7 @@ fn carries(from: &mut TcpStream, to: &mut TcpStream, bound: Duration) -> bool {
 impl Drop for Connection {
     fn drop(&mut self) {
         for end in &self.ends {
-            // Gone already is as good.
+            // An error only means that the connection is already closed.
             let _ = end.shutdown(Shutdown::Both);
         }
     }

@@ -1,8 +1,8 @@
-//! Numbered datagrams over directed links, and when each arrived: what a link does to packets, seen
-//! from outside.
+//! Measures directed links by sending numbered UDP datagrams and recording their arrival times.
 //!
-//! The sockets are ours, inside the ends' namespaces, and both ends are stamped by one clock; so
-//! the time one way is exact, and the answer does not depend on whether a node runs.
+//! The meter opens its own sockets in the endpoints' namespaces and timestamps both sides with one
+//! clock. One-way latencies are therefore exact, and measuring works whether or not a node is
+//! running.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, UdpSocket};
@@ -17,30 +17,30 @@ use crate::ordered::Gather;
 use crate::patience::Patience;
 use crate::{Error, Result, Target, netns};
 
-/// Magic, nonce, number, sender, receiver.
+/// Size of the probe header: magic, nonce, sequence number, sender index, receiver index.
 const HEADER_BYTES: usize = 8 + 8 + 4 + 2 + 2;
 const MAGIC: [u8; 8] = *b"squallfl";
-/// Headers of IPv4 and UDP.
+/// Combined size of the IPv4 and UDP headers.
 const IP_AND_UDP_BYTES: usize = 28;
-/// Room for a thousand datagrams that come at once.
+/// Receive buffer size, enough for a burst of a thousand datagrams.
 const BUFFER_BYTES: usize = 4 << 20;
-/// The longest single wait, so that a stall shows as a wait that ends late.
+/// Maximum timeout of one `poll`, kept short so that a host stall shows up as a late wake-up.
 const WAIT_MAX: Duration = Duration::from_millis(10);
 
-/// What is sent over each link.
+/// Parameters of the stream of probe datagrams sent over each link.
 #[derive(Clone, Copy, Debug)]
 pub struct Flow {
-    /// How many datagrams.
+    /// Number of datagrams.
     pub n: u32,
-    /// Bytes of each as an IP packet; at least 52.
+    /// Size of each datagram as an IP packet; at least 52.
     pub bytes: usize,
-    /// Between two of them.
+    /// Interval between consecutive datagrams.
     pub spacing: Duration,
-    /// How long those that are missing are waited for after the last was sent.
+    /// Time to wait for missing datagrams after the last send.
     pub patience: Duration,
 }
 
-/// A socket in every end's namespace, kept open.
+/// Measures links with a long-lived UDP socket in each endpoint's namespace.
 #[derive(Debug)]
 pub struct Meter {
     ends: Vec<End>,
@@ -55,7 +55,7 @@ struct End {
     socket: UdpSocket,
 }
 
-/// One link of a flow that is going on.
+/// The measurement in progress on one link.
 struct Going {
     pair: Pair,
     from: usize,
@@ -64,19 +64,19 @@ struct Going {
 }
 
 impl Meter {
-    /// Opens a socket in every end's namespace.
+    /// Opens a UDP socket in each endpoint's namespace.
     ///
     /// # Errors
-    /// If a namespace cannot be entered, or an end's address is not in it.
+    /// If a namespace cannot be entered or lacks its endpoint's address.
     pub fn open(ends: &[Target]) -> Result<Meter> {
         let ends = ends.iter().map(End::open).collect::<Result<_>>()?;
         Ok(Meter { ends, nonce: 0, stall: Duration::ZERO })
     }
 
-    /// Sends a flow over each of these links, all at once, and says what arrived.
+    /// Sends `flow` over all `links` concurrently and returns the measurement of each link.
     ///
     /// # Errors
-    /// If a link has no such end, or waiting on the sockets fails.
+    /// If an endpoint of a link is unknown, or polling the sockets fails.
     pub fn measure(
         &mut self,
         links: impl IntoIterator<Item = Pair>,
@@ -100,7 +100,7 @@ impl Meter {
             for link in &mut going {
                 let datagram = self.datagram(link, number, flow);
                 link.seen.sent_ns.push(ns_since(begin));
-                // One that the kernel does not take is one that does not arrive.
+                // A failed send counts as a lost datagram.
                 let _ = self.ends[link.from].socket.send_to(&datagram, self.ends[link.to].address);
             }
             self.drain(&mut going, begin, flow);
@@ -112,7 +112,7 @@ impl Meter {
         Ok(going.into_iter().map(|link| (link.pair, link.seen)).gather())
     }
 
-    /// The longest stall of the machine during the last flow. What came meanwhile counts as late.
+    /// Returns the longest host stall during the last flow; a stall inflates measured latencies.
     pub(super) fn longest_stall(&self) -> Duration {
         self.stall
     }
@@ -125,7 +125,7 @@ impl Meter {
         Ok(Going { from: place(&pair.from)?, to: place(&pair.to)?, pair, seen: Seen::default() })
     }
 
-    /// All of a datagram follows from what it is, so that a turned bit shows.
+    /// Builds a datagram whose whole content is deterministic, so that a bit flip is detected.
     fn datagram(&self, link: &Going, number: u32, flow: Flow) -> Vec<u8> {
         let length = flow.bytes.saturating_sub(IP_AND_UDP_BYTES).max(HEADER_BYTES);
         let mut datagram = Vec::with_capacity(length);
@@ -138,7 +138,7 @@ impl Meter {
         datagram
     }
 
-    /// Waits for datagrams, until a moment at the latest, and takes those that come.
+    /// Waits for datagrams, at most until `until`, and records those that arrive.
     fn receive(
         &mut self,
         going: &mut [Going],
@@ -178,8 +178,8 @@ impl Meter {
         }
     }
 
-    /// Whatever comes from the right sender and is not of an earlier flow belongs to this one,
-    /// damaged or not.
+    /// Records a datagram from the link's sender as intact or corrupted. Datagrams of earlier flows
+    /// are ignored.
     fn take(&self, link: &mut Going, datagram: &[u8], arrived_ns: u64, flow: Flow) {
         let field = |range: std::ops::Range<usize>| datagram.get(range);
         let earlier = field(0..8) == Some(&MAGIC[..])
@@ -208,7 +208,7 @@ impl End {
             let socket = UdpSocket::bind((address, 0))?;
             socket.set_nonblocking(true)?;
             if setsockopt(&socket, sockopt::RcvBufForce, &BUFFER_BYTES).is_err() {
-                // An ordinary user gets what the administrator allows.
+                // Without `CAP_NET_ADMIN`, the buffer size is capped by `net.core.rmem_max`.
                 let _ = setsockopt(&socket, sockopt::RcvBuf, &BUFFER_BYTES);
             }
             let bound = socket.local_addr()?;
@@ -226,7 +226,7 @@ impl End {
 mod tests {
     use super::*;
 
-    /// Two ends on loopback.
+    /// Returns a meter with two endpoints on loopback.
     fn meter() -> Meter {
         let end = |id: &str| {
             let socket = UdpSocket::bind("127.0.0.1:0").unwrap();

@@ -1,10 +1,10 @@
-//! Proof that a bad link is as bad as asked, and that a healed one is not: by what it does to
-//! packets of our own.
+//! Verifies link faults and their heals by sending probe packets over the affected links.
 //!
-//! - [`LinkProber`]: what to look at when links change, and the report
-//! - `bound`: how much of what must be seen, by statistics
-//! - [`Meter`], [`Seen`]: datagrams over a link, and what became of them
-//! - [`Connection`]: connections that are to be reset; `ports`: datagrams of ports that are cut
+//! - [`LinkProber`]: chooses the measurements for a change of links and builds the report
+//! - `bound`: statistical bounds on the measured values
+//! - [`LinkMeter`], [`FlowMeasurement`]: UDP probe flows and their results
+//! - [`ResetProbe`]: a TCP connection that detects resets
+//! - `ports`: UDP probes of blocked ports
 
 mod at_once;
 mod bound;

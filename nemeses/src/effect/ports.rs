@@ -1,4 +1,5 @@
-//! Proof that ports are cut: datagrams to the port, or from it where somebody else has it.
+//! Verifies that a port is blocked by sending UDP datagrams to it, or from it if the receiver's
+//! port is in use.
 
 use std::net::{Ipv4Addr, UdpSocket};
 use std::time::Duration;
@@ -6,14 +7,14 @@ use std::time::Duration;
 use crate::link::Pair;
 use crate::{Error, Result, Target, netns};
 
-/// Datagrams sent, in case the link loses some.
+/// Number of datagrams to send, in case the link loses some.
 const TRIES: usize = 20;
 
-/// Whether a datagram passes a link to or from a port; `None` if the port is taken at both ends, so
-/// that nothing can be said.
+/// Returns whether a datagram to or from `port` crosses the link, or `None` if the port is in use
+/// at both endpoints.
 ///
 /// # Errors
-/// If a namespace cannot be entered, or an ordinary socket cannot be had.
+/// If a namespace cannot be entered, or a socket on an ephemeral port cannot be opened.
 pub(super) fn passes(
     from: &Target,
     to: &Target,
@@ -38,7 +39,7 @@ pub(super) fn passes(
     let wait = (patience / TRIES as u32).max(Duration::from_millis(1));
     receiver.set_read_timeout(Some(wait)).map_err(Error::system(fail()))?;
     for _ in 0..TRIES {
-        // One that the kernel does not take is one that does not arrive.
+        // A failed send counts as a lost datagram.
         let _ = sender.send_to(b"squall", address);
         if receiver.recv_from(&mut [0; 16]).is_ok() {
             return Ok(Some(true));

@@ -1,9 +1,9 @@
-//! The proof of a change of links: each link is measured for what was changed about it, and judged
-//! by [`Bound`]s.
+//! Verifies a change of link quality: measures each changed property and checks it against a
+//! [`MeasurementBound`].
 //!
-//! What is measured follows from both qualities, before and after, so that an injection and a heal
-//! are proved by the same code. A probe that fails is repeated until the time is up: a link that
-//! becomes bad late is proved late, one that never does is reported.
+//! The measurements are chosen from the qualities before and after the change, so the same code
+//! verifies injections and heals. A failed probe is retried until the deadline, because a fault may
+//! take effect late.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -24,104 +24,104 @@ use crate::ordered::Gather;
 use crate::patience::Patience;
 use crate::{Result, Target};
 
-/// The largest packet that an ordinary link passes.
+/// Size of a full-MTU packet on a healthy link.
 const LARGE: usize = 1500;
-/// Datagrams that show jitter. Few, so that they seldom wait for each other where a link keeps
-/// their order.
+/// Number of datagrams in a jitter probe; small, so that they rarely queue behind each other on an
+/// order-preserving link.
 const JITTERED: u32 = 9;
-/// Between two datagrams that show jitter: in that time the switch's changes, too.
+/// Interval between the datagrams of a jitter probe, long enough for the switch's jitter to change.
 const JITTER_SPACING: Duration = Duration::from_millis(20);
-/// A stall this long delays enough datagrams to look like jitter.
+/// A host stall of this length delays enough datagrams to be mistaken for jitter.
 const JITTER_STALL: Duration = JITTER_SPACING.saturating_mul(JITTERED / 2 - 1);
-/// Flows that are sent to get one without such a stall.
+/// Maximum number of jitter flows sent to get one without a host stall.
 const JITTER_FLOWS: u32 = 3;
-/// Datagrams that show a pace.
+/// Number of datagrams in a throughput probe.
 const PACED: u32 = 200;
-/// The slowest flow has the first one's datagrams in so many times the time, as a power of two.
+/// Base-2 logarithm of the maximum factor by which a retry slows the flow down.
 const SLOWNESS_MAX_LOG: u32 = 4;
-/// Time for one datagram, so that a flow over many links does not overrun a slow machine.
+/// Minimum send interval per link, so that a flow over many links does not overload a slow machine.
 const PER_LINK: Duration = Duration::from_micros(15);
 
 /// A link's quality before a change and after it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Turn {
-    /// Before.
+    /// The link's quality before the change.
     pub before: Quality,
-    /// After.
+    /// The link's quality after the change.
     pub now: Quality,
 }
 
-/// What the probes of a change saw.
+/// The results of probing a change of link quality.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct EffectReport {
-    /// Whether every bound held on every link, all in one and the same try. Only a jitter that an
-    /// earlier try has shown is not measured again.
+    /// Whether all bounds held on all links in a single attempt. Only jitter that an earlier
+    /// attempt confirmed is not measured again.
     pub ok: bool,
-    /// What was seen of each link, in the last try.
+    /// The measurements of each link in the last attempt.
     pub links: BTreeMap<Pair, Vec<Bound>>,
-    /// Tries it took.
+    /// Number of probe attempts.
     pub tries: u32,
-    /// From the first datagram to the last, in microseconds.
+    /// Total duration of the probe, in microseconds.
     pub took_us: u64,
 }
 
 impl EffectReport {
-    /// Whether no link could be looked at: a cut hides all of them, or no connection could be made.
-    /// That refutes nothing, and proves nothing.
+    /// Returns whether the probe is inconclusive because no link could be measured: all were cut,
+    /// or no connection could be opened.
     #[must_use]
     pub fn saw_nothing(&self) -> bool {
         self.links.values().all(Vec::is_empty)
     }
 }
 
-/// Measures links.
+/// Verifies by measurement that changes of link quality took effect.
 #[derive(Debug)]
 pub struct LinkProber {
     ends: Vec<Target>,
     meter: Meter,
 }
 
-/// Connections over the links that a change will reset.
+/// TCP connections opened before a change, over the links that the change will reset.
 #[derive(Debug, Default)]
 pub struct Prepared {
     connections: BTreeMap<Pair, Connection>,
 }
 
-/// How much slower the flow of this try is than that of the first. A busy machine carries fewer datagrams,
-/// and drops what its queues have no room for: that is not what a link did. Where packets are kept back
-/// to be overtaken, a slow flow would not show it.
+/// Returns the factor by which attempt `tries` slows the flow down. A busy machine drops packets
+/// from full queues, which must not be blamed on the link. Reordering is probed at full speed,
+/// because a slow flow would hide it.
 fn slowness(turns: &BTreeMap<Pair, Turn>, tries: u32) -> u32 {
     let reorders =
         turns.values().any(|turn| turn.before.reorder.is_some() || turn.now.reorder.is_some());
     if reorders { 1 } else { 1 << (tries - 1).min(SLOWNESS_MAX_LOG) }
 }
 
-/// The bounds that were looked at, by link.
+/// The measurements taken, by link.
 type Found = BTreeMap<Pair, Vec<Bound>>;
 
 impl LinkProber {
-    /// Opens sockets at every end.
+    /// Opens a probe socket at each endpoint.
     ///
     /// # Errors
-    /// If a namespace cannot be entered, or an end's address is not in it.
+    /// If a namespace cannot be entered or lacks its endpoint's address.
     pub fn open(ends: &[Target]) -> Result<LinkProber> {
         Ok(LinkProber { ends: ends.to_vec(), meter: Meter::open(ends)? })
     }
 
-    /// What must be there before the change is made: a connection over each link whose connections
-    /// it resets.
+    /// Opens a connection over each link whose connections will be reset. Call this before applying
+    /// the change.
     ///
     /// # Errors
-    /// If a link has no such end.
+    /// If an endpoint of a link is unknown.
     pub fn prepare(&self, turns: &BTreeMap<Pair, Turn>) -> Result<Prepared> {
         let is_reset = |turn: &Turn| {
             let resets =
                 turn.now.resets > turn.before.resets || turn.now.refuse != turn.before.refuse;
             resets && !turn.before.refuse
         };
-        // One connection shows it of both directions.
+        // One connection covers both directions of a link.
         let is_told = |pair: &Pair| {
             let back = pair.back();
             back < *pair && turns.get(&back).is_some_and(is_reset)
@@ -139,11 +139,11 @@ impl LinkProber {
         Ok(Prepared { connections })
     }
 
-    /// Proves that links did change so, or says within `bound` what differs. Links that are cut
-    /// show nothing and are left out.
+    /// Probes the links until they match `changes` or `timeout` expires, and reports the
+    /// measurements. Links that stay cut cannot be measured and are skipped.
     ///
     /// # Errors
-    /// If a link has no such end, or a socket fails.
+    /// If an endpoint of a link is unknown, or a socket operation fails.
     pub fn prove(
         &mut self,
         turns: &BTreeMap<Pair, Turn>,
@@ -196,8 +196,8 @@ impl LinkProber {
         Ok(found)
     }
 
-    /// Loss, duplicates, order, damage and delay, by small datagrams on all links at once; and
-    /// whether anything passes at all.
+    /// Probes reachability, loss, duplication, reordering, corruption and latency with small
+    /// datagrams, on all links concurrently.
     fn small(&mut self, turns: &BTreeMap<Pair, Turn>, slowness: u32) -> Result<Found> {
         let of = |turn: &Turn| Small::of(turn).filter(|small| small.n > 0);
         let wanted: BTreeMap<&Pair, Small> =
@@ -221,10 +221,11 @@ impl LinkProber {
             .gather())
     }
 
-    /// Delay and jitter, the latter by how few datagrams take the same time to within an eighth of
-    /// it. The median is the measure, as a busy machine is late by itself.
+    /// Probes latency and jitter. Jitter is confirmed if few latencies lie within an eighth of the
+    /// jitter of the median. The median is used because a busy machine adds outliers.
     ///
-    /// A link stays in `shown` once its bounds held: among many links, one always looks even by chance.
+    /// A link stays in `confirmed` once its bounds held: among many links, one will always show
+    /// little jitter by chance.
     fn jitter(&mut self, turns: &BTreeMap<Pair, Turn>, shown: &mut Found) -> Result<Found> {
         let jitters =
             turns.iter().filter(|(pair, turn)| shows_jitter(turn) && !shown.contains_key(pair));
@@ -268,7 +269,7 @@ impl LinkProber {
         Ok(found)
     }
 
-    /// Black holes, by packets that are too large for them.
+    /// Probes MTU black holes with full-size packets.
     fn large(&mut self, turns: &BTreeMap<Pair, Turn>) -> Result<Found> {
         let of = |turn: &Turn| turn.now.mtu != turn.before.mtu && !turn.now.cut;
         let links: Vec<Pair> =
@@ -293,8 +294,8 @@ impl LinkProber {
         Ok(seen.into_iter().map(judge).gather())
     }
 
-    /// Bottlenecks, by more than they pass: all at once, and one link after another where none is
-    /// left, so that each gets all the machine has.
+    /// Probes rate limits by flooding the links. Limited links are measured together; links whose
+    /// limit was lifted are measured one by one, so that each gets the machine's full capacity.
     fn pace(&mut self, turns: &BTreeMap<Pair, Turn>) -> Result<Found> {
         let changed =
             turns.iter().filter(|(_, turn)| turn.now.rate != turn.before.rate && !turn.now.cut);
@@ -325,8 +326,8 @@ impl LinkProber {
         Ok(found)
     }
 
-    /// Gates, by the longest silence in a steady flow; those that lose what comes while they are
-    /// shut by what was lost in a row, as a machine that halts makes silence and loses nothing.
+    /// Probes stalls by the longest gap in a steady flow, and flaps by the longest run of lost
+    /// packets, because a host stall also causes a gap but no loss.
     fn gates(&mut self, turns: &BTreeMap<Pair, Turn>) -> Result<Found> {
         let of = |turn: &Turn| (!turn.now.cut).then(|| Silence::of(turn)).flatten();
         let silences: BTreeMap<&Pair, Silence> =
@@ -356,7 +357,7 @@ impl LinkProber {
         Ok(seen.into_iter().map(judge).gather())
     }
 
-    /// Ports that are cut, or no more.
+    /// Probes the ports that the change blocks or unblocks.
     fn ports(&self, turns: &BTreeMap<Pair, Turn>) -> Result<Found> {
         let mut found = Found::new();
         for (pair, Turn { before, now }) in turns.iter().filter(|(_, turn)| !turn.now.cut) {
@@ -378,7 +379,7 @@ impl LinkProber {
         Ok(found)
     }
 
-    /// Resets, by the connections opened before.
+    /// Probes resets with the connections opened before the change, and heals with new connections.
     fn resets(
         &self,
         turns: &BTreeMap<Pair, Turn>,
@@ -409,8 +410,8 @@ impl LinkProber {
         Ok(all?.into_iter().flatten().gather())
     }
 
-    /// Whether new connections are let through again. One that is merely late proves nothing: other
-    /// faults delay and lose, and a cut of the way back keeps every connection from being made.
+    /// Checks that new connections work again. A timeout is inconclusive: other faults delay and
+    /// drop packets, and a cut of the reverse link prevents any connection.
     fn opens(&self, pair: &Pair, bound: Duration) -> Result<Vec<Bound>> {
         let is_alive = match Connection::open(&self.ends, pair)? {
             Opening::Late => return Ok(Vec::new()),

@@ -1,4 +1,5 @@
-//! What became of a flow of datagrams.
+//! Derives loss, duplication, reordering, latency and throughput from the send and arrival times of
+//! a probe flow.
 
 use std::collections::BTreeSet;
 
@@ -7,50 +8,50 @@ use crate::ordered::Gather;
 /// One datagram that arrived intact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Arrival {
-    /// Its number, from 0.
+    /// Sequence number, from 0.
     pub number: u32,
-    /// When, in nanoseconds since the flow began.
+    /// Arrival time, in nanoseconds since the start of the flow.
     pub arrived_ns: u64,
 }
 
-/// A flow over one link, as it was seen.
+/// The send and arrival times of a probe flow over one link.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Seen {
     /// When each datagram was sent, in nanoseconds since the flow began.
     pub sent_ns: Vec<u64>,
-    /// Those that arrived intact, in the order of their arrival.
+    /// The intact datagrams, in order of arrival.
     pub arrivals: Vec<Arrival>,
-    /// Those that arrived damaged.
+    /// Number of datagrams that arrived corrupted.
     pub n_damaged: u32,
 }
 
 impl Seen {
-    /// Datagrams sent.
+    /// Returns the number of datagrams sent.
     #[must_use]
     pub fn sent(&self) -> u32 {
         self.sent_ns.len() as u32
     }
 
-    /// Different datagrams that arrived intact.
+    /// Returns the number of distinct datagrams that arrived intact.
     #[must_use]
     pub fn arrived(&self) -> u32 {
         self.arrivals.iter().map(|arrival| arrival.number).gather::<BTreeSet<_>>().len() as u32
     }
 
-    /// Datagrams that did not arrive at all, or only damaged; a damaged one takes the place of one
-    /// that is missing.
+    /// Returns the number of datagrams that never arrived. Each corrupted arrival accounts for one
+    /// missing datagram, which does not count as lost.
     #[must_use]
     pub fn lost(&self) -> u32 {
         (self.sent() - self.arrived()).saturating_sub(self.n_damaged)
     }
 
-    /// Arrivals of datagrams that had arrived already.
+    /// Returns the number of duplicate arrivals.
     #[must_use]
     pub fn duplicated(&self) -> u32 {
         self.arrivals.len() as u32 - self.arrived()
     }
 
-    /// Datagrams that a later one overtook.
+    /// Returns the number of datagrams that arrived after one with a higher sequence number.
     #[must_use]
     pub fn overtaken(&self) -> u32 {
         let (mut greatest, mut first, mut overtaken) = (None, BTreeSet::new(), 0);
@@ -63,7 +64,7 @@ impl Seen {
         overtaken
     }
 
-    /// Times one way, in nanoseconds, the shortest first.
+    /// Returns the one-way latencies in nanoseconds, in ascending order.
     #[must_use]
     pub fn one_way_ns(&self) -> Vec<u64> {
         let time = |arrival: &Arrival| {
@@ -74,14 +75,14 @@ impl Seen {
         times
     }
 
-    /// The median time one way, in microseconds; `None` if nothing arrived.
+    /// Returns the median one-way latency in microseconds, or `None` if nothing arrived.
     #[must_use]
     pub fn median_us(&self) -> Option<u64> {
         let times = self.one_way_ns();
         times.get(times.len() / 2).map(|ns| ns / 1000)
     }
 
-    /// Datagrams whose time one way is the median, to within `reach_us`.
+    /// Returns the number of arrivals whose latency is within `tolerance_us` of the median.
     #[must_use]
     pub fn n_near_median(&self, reach_us: u64) -> u64 {
         let median_us = self.median_us().unwrap_or(0);
@@ -89,15 +90,15 @@ impl Seen {
         self.one_way_ns().iter().filter(is_near).count() as u64
     }
 
-    /// The longest time in which nothing arrived, in microseconds, from the first datagram's
-    /// sending to the last one's; a flow that ends in silence counts as silent until then.
+    /// Returns the longest gap between arrivals, in microseconds. The first and last send times
+    /// also delimit gaps.
     #[must_use]
     pub fn longest_silence_us(&self) -> u64 {
         self.silences_ns().map(|(from, to)| to - from).max().unwrap_or(0) / 1000
     }
 
-    /// The longest silence that the link made, in microseconds. Each one counts without the longest
-    /// pause of the sender within it: a machine that halts sends nothing, whatever its links do.
+    /// Returns the longest arrival gap caused by the link, in microseconds. The sender's longest
+    /// pause within each gap is subtracted, because a stalled host sends nothing.
     pub(super) fn longest_link_silence_us(&self) -> u64 {
         let of_link = |(from, to): (u64, u64)| {
             let first = self.sent_ns.partition_point(|sent| *sent <= from).saturating_sub(1);
@@ -108,7 +109,7 @@ impl Seen {
         self.silences_ns().map(of_link).max().unwrap_or(0) / 1000
     }
 
-    /// When each time without an arrival began and ended.
+    /// Returns the start and end time of each gap between arrivals.
     fn silences_ns(&self) -> impl Iterator<Item = (u64, u64)> {
         let flow = self.sent_ns.first().zip(self.sent_ns.last());
         flow.into_iter().flat_map(|(first, last)| {
@@ -121,8 +122,8 @@ impl Seen {
         })
     }
 
-    /// The longest time in which all that was sent was lost, in microseconds: from the sending of
-    /// the first datagram of those that did not arrive, one after another, to that of the last.
+    /// Returns the duration of the longest run of consecutive lost datagrams, in microseconds, from
+    /// the first one's send time to the last one's.
     #[must_use]
     pub fn longest_loss_us(&self) -> u64 {
         let arrived: BTreeSet<u32> = self.arrivals.iter().map(|arrival| arrival.number).gather();
@@ -137,8 +138,8 @@ impl Seen {
         longest / 1000
     }
 
-    /// The pace of the arrivals behind the first, in thousands of bits of IP a second; `None` with
-    /// fewer than three. Duplicates do not count.
+    /// Returns the IP-level throughput after the first arrival, ignoring duplicates, or `None` if
+    /// fewer than three datagrams arrived.
     #[must_use]
     pub fn kbit_per_s(&self, bytes: usize) -> Option<u64> {
         let (first, last) = (self.arrivals.first()?, self.arrivals.last()?);
@@ -183,7 +184,7 @@ mod tests {
 
     #[test]
     fn a_machine_that_halts_makes_silence_and_no_loss_and_a_shut_gate_makes_both() {
-        // Sent once in a microsecond; all arrive, but late.
+        // One datagram is sent per microsecond; all arrive, but late.
         let halted = seen(
             6,
             &[(0, 0), (1, 900_000), (2, 900_000), (3, 900_000), (4, 900_000), (5, 900_000)],
@@ -206,7 +207,7 @@ mod tests {
             n_damaged: 0,
         };
         let sent = [0, 10, 460, 470, 480, 490];
-        // The second datagram is under way when the machine halts.
+        // The second datagram is in flight when the host stalls.
         let well = flow(sent, [1, 460, 461, 471, 481, 491]);
         assert_eq!((well.longest_silence_us(), well.longest_link_silence_us()), (459, 9));
         let held = flow(sent, [1, 11, 461, 620, 620, 620]);

@@ -1,5 +1,5 @@
-//! What a change of a link should show: the flow of datagrams that shows it, and the bounds that
-//! judge what was seen.
+//! Derives from a change of link quality the probe flow that detects it and the bounds that the
+//! measurements must meet.
 
 use std::time::Duration;
 
@@ -8,27 +8,27 @@ use super::proof::Turn;
 use super::seen::Seen;
 use crate::link::{Gate, Quality};
 
-/// The smallest datagram of a flow, as an IP packet.
+/// Size of the smallest probe datagram, as an IP packet.
 pub(super) const SMALL: usize = 52;
-/// Datagrams that show a size or a delay.
+/// Number of datagrams in a probe of MTU, latency or reachability.
 pub(super) const FEW: u32 = 41;
-/// Below, a busy machine is as late by itself.
+/// Smallest jitter that can be distinguished from the noise of a busy machine.
 const JITTER_US_MIN: u64 = 2_000;
-/// What a delay is judged by.
+/// Name of the latency measurement in reports.
 pub(super) const MEDIAN: &str = "median one-way latency in microseconds";
-/// Between two datagrams of a flow, at least.
+/// Default interval between the datagrams of a flow.
 pub(super) const SPACING: Duration = Duration::from_micros(100);
-/// How long datagrams on their way are waited for, beside their delay.
+/// Time to wait for in-flight datagrams, on top of the link's configured delay.
 pub(super) const PATIENCE: Duration = Duration::from_millis(50);
 
-/// Whether a change adds jitter that can be told from a busy machine.
+/// Returns whether the change adds jitter that stands out from the noise of a busy machine.
 pub(super) fn shows_jitter(Turn { before, now }: &Turn) -> bool {
     now.jitter_us.max(JITTER_US_MIN) > before.jitter_us.max(JITTER_US_MIN)
         && !now.cut
         && !adds_waits(now)
 }
 
-/// The flow of small datagrams that a change wants.
+/// Parameters of the flow of small datagrams needed to verify a change.
 pub(super) struct Small {
     pub(super) n: u32,
     pub(super) spacing: Duration,
@@ -40,11 +40,11 @@ impl Small {
         let Turn { before, now } = turn;
         let changed = shares(before).into_iter().zip(shares(now)).filter(|(was, is)| was != is);
         let shares: Vec<(u32, f64)> = changed.flat_map(|(was, is)| [was, is]).collect();
-        // A flow that shows jitter shows the delay, too.
+        // The jitter probe also measures latency.
         let few = (before.delay_us != now.delay_us && !shows_jitter(turn)) || before.cut != now.cut;
         let n = flow_length(&shares).max(if few { FEW } else { 0 });
         let kept = now.reorder.map(|reorder| Duration::from_micros(reorder.by_us / 4));
-        // Twice as slow as a bottleneck, which has other customers.
+        // Send at half the rate limit, because other traffic shares the link.
         let paced = now.rate.map(|rate| {
             Duration::from_micros(2 * SMALL as u64 * 8 * 1000 / rate.kbit_per_s.max(1))
         });
@@ -69,14 +69,14 @@ impl Small {
         let [loss, twice, forged, kept] = shares(now);
         let [was_loss, was_twice, was_forged, was_kept] = shares(before);
         let (least, most) = binomial(n, loss.0, loss.1);
-        // Where packets are missing for other reasons too, only so much can be said.
+        // If other faults can drop packets too, only the lower bound applies.
         add(
             "lost",
             seen.lost().into(),
             loss != was_loss,
             (least, most.filter(|_| !adds_waits(now))),
         );
-        // Only what arrives can arrive twice, damaged or late.
+        // Only datagrams that arrive can be duplicated, corrupted or reordered.
         let arrived = seen.arrived() + seen.n_damaged;
         add(
             "duplicated",
@@ -91,7 +91,7 @@ impl Small {
             binomial(arrived, forged.0, 1.0),
         );
         let (least, most) = binomial(arrived, kept.0, 1.0);
-        // Those of a slow sender are too far apart for all of them to be overtaken.
+        // Halve the lower bound: with a slow sender, not every delayed datagram is overtaken.
         add("overtaken", seen.overtaken().into(), kept != was_kept, (least / 2, most));
         let delayed = before.delay_us != now.delay_us;
         add(MEDIAN, seen.median_us().unwrap_or(0), delayed, delay(before, now));
@@ -99,9 +99,9 @@ impl Small {
     }
 }
 
-/// What a flow shows of a gate.
+/// Parameters and expected result of the flow that probes a flap or stall.
 pub(super) struct Silence {
-    /// Whether what comes meanwhile is lost, and not only late.
+    /// Whether packets sent during the outage are dropped rather than delayed.
     pub(super) loses: bool,
     pub(super) closed: Duration,
     pub(super) length: Duration,
@@ -119,12 +119,12 @@ impl Silence {
         let (before, now) = flaps.or_else(|| changed(|quality| quality.stall))?;
         let gate = now.or(before)?;
         let us = Duration::from_micros;
-        // Twice around, so that a whole closing is seen, whenever the flow begins.
+        // Two periods contain a complete outage, whenever the flow starts.
         let around =
             if gate.open_us == 0 { gate.closed_us } else { 2 * (gate.closed_us + gate.open_us) };
         let expected = match (now, before) {
             (Some(now), _) => (now.closed_us * 7 / 10, None),
-            // Another fault on the link may make silence and lose packets, too.
+            // Another fault on the link can cause gaps and losses too.
             (None, Some(_)) if adds_waits(&turn.now) || adds_losses(&turn.now) => (0, None),
             (None, Some(before)) => {
                 (0, Some(turn.now.delay_us + 4 * turn.now.jitter_us + before.closed_us / 2))
@@ -140,16 +140,17 @@ impl Silence {
     }
 }
 
-/// Where the pace of a flood must lie.
+/// Returns the expected range of the throughput of a flood, in kbit/s.
 pub(super) fn paces(turn: &Turn) -> (u64, Option<u64>) {
     match (turn.now.rate, turn.before.rate) {
-        // A fifth more: the first arrival is stamped late where the machine is.
+        // Allow 20% more: a slow machine timestamps the first arrival late.
         (Some(now), _) => (1, Some(now.kbit_per_s + now.kbit_per_s / 5)),
         (None, before) => (before.map_or(0, |before| before.kbit_per_s * 3 / 2), None),
     }
 }
 
-/// The shares of packets that chance hits, each with its variance factor.
+/// Returns the probabilities (ppm) of loss, duplication, corruption and reordering, each with its
+/// variance factor.
 fn shares(quality: &Quality) -> [(u32, f64); 4] {
     [
         (quality.mean_loss_ppm(), burst_variance(quality.burst)),
@@ -159,7 +160,7 @@ fn shares(quality: &Quality) -> [(u32, f64); 4] {
     ]
 }
 
-/// How long a packet may be on its way.
+/// Returns the maximum time to wait for a packet on a link of this quality.
 pub(super) fn longest(quality: &Quality) -> Duration {
     let queue_us = quality.rate.map_or(0, |rate| rate.queue_us);
     let kept_us = quality.reorder.map_or(0, |reorder| reorder.by_us);

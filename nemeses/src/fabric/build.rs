@@ -1,4 +1,5 @@
-//! Leaves and spines as namespaces: links, addresses and routes, by netlink.
+//! Builds a leaf–spine network from network namespaces, configuring links, addresses and routes
+//! over netlink.
 //!
 //! ```text
 //!  spine namespace:  down1 … down9     a subnet's route each, by way of its leaf
@@ -9,8 +10,8 @@
 //!  node namespace:    eth0             a default route to the leaf
 //! ```
 //!
-//! No link has a subnet of its own: routers have one address on all of their links, and every route
-//! says its gateway is on the link (unnumbered links, RFC 5309).
+//! Links are unnumbered (RFC 5309): a router has the same address on all its links, and every route
+//! declares its gateway on-link.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -24,34 +25,34 @@ use crate::topology::Topology;
 use crate::topology::subnets::{AddressPlan, Cidr};
 use crate::{Error, Result, netns};
 
-/// Who is behind which router's link: the nodes, and the clients.
+/// An endpoint attached to a leaf router: a node, or the clients.
 #[derive(Debug)]
 pub struct FabricEnd {
-    /// Its name.
+    /// ID of the node, or `clients`.
     pub id: String,
-    /// Its address.
+    /// The endpoint's IP address.
     pub address: Ipv4Addr,
-    /// Its namespace.
+    /// The endpoint's network namespace.
     pub namespace: OwnedFd,
-    /// Its leaf's end of its link.
+    /// Name of the veth interface on the leaf router's side.
     pub interface: String,
 }
 
-/// A leaf–spine, ready to carry packets.
+/// The namespaces and addresses of a newly built leaf–spine network.
 #[derive(Debug)]
 pub struct Built {
-    /// The leaves of the racks, in order, and the border behind them.
+    /// The leaf routers in rack order, followed by the border router.
     pub leaves: Vec<Leaf>,
-    /// The spines, in order.
+    /// The namespaces of the spine routers, in order.
     pub spines: Vec<OwnedFd>,
-    /// The nodes rack by rack, and the clients behind them.
+    /// The nodes in rack order, followed by the clients.
     pub ends: Vec<FabricEnd>,
-    /// The address of a balancer at the border, if there is to be one.
+    /// The address reserved for a load balancer at the border router.
     pub balancer: Ipv4Addr,
 }
 
-/// What packets are routed by; the same in every router's namespace. Reverse path filtering would
-/// drop what comes back by another spine; redirects would tell nodes of shorter ways.
+/// IPv4 sysctls for every router. Reverse path filtering would drop replies that return through
+/// another spine, and ICMP redirects would let nodes bypass the planned routes.
 const SETTINGS: [(&str, &str); 4] = [
     ("conf/all/rp_filter", "0"),
     ("conf/default/rp_filter", "0"),
@@ -62,7 +63,7 @@ const SETTINGS: [(&str, &str); 4] = [
 /// Makes the calling thread's network namespace a router.
 ///
 /// # Errors
-/// If /proc/sys is not to be written.
+/// If `/proc/sys` is not writable.
 pub fn make_router() -> Result<()> {
     for (name, value) in SETTINGS {
         let path = format!("/proc/sys/net/ipv4/{name}");
@@ -73,10 +74,11 @@ pub fn make_router() -> Result<()> {
     netlink.set_link(loopback, true)
 }
 
-/// Builds the leaf–spine of a topology. The calling thread's network namespace becomes the border.
+/// Builds the leaf–spine network of `topology`. The calling thread's network namespace becomes the
+/// border router.
 ///
 /// # Errors
-/// If there is no room for the addresses, or the kernel refuses a step.
+/// If the address space is too small, or the kernel rejects a request.
 pub fn build(topology: &Topology) -> Result<Built> {
     let plan = AddressPlan::carve(topology).map_err(Error::Unusable)?;
     let router = || -> Result<OwnedFd> {
@@ -105,7 +107,7 @@ pub fn build(topology: &Topology) -> Result<Built> {
     Ok(built)
 }
 
-/// One leaf on its way into being; all of it happens in the leaf's namespace.
+/// Configures one leaf router. All methods must run in the leaf's network namespace.
 struct LeafMaker<'a> {
     topology: &'a Topology,
     plan: &'a AddressPlan,
@@ -127,7 +129,7 @@ impl LeafMaker<'_> {
         Ok(ends)
     }
 
-    /// A link down to a node, or to the clients.
+    /// Creates the namespace of a node or the clients and connects it to this leaf.
     fn link_end(&self, netlink: &mut Netlink, id: &str) -> Result<FabricEnd> {
         let (address, gateway) = (self.plan.ends[id], self.subnet.gateway());
         let (namespace, interface) = (netns::new_namespace()?, format!("v-{id}"));
@@ -135,8 +137,8 @@ impl LeafMaker<'_> {
         Ok(FabricEnd { id: id.to_owned(), address, namespace, interface })
     }
 
-    /// A link up to each spine, with the spine's way back to this leaf's subnet. Returns the links'
-    /// numbers.
+    /// Connects this leaf to each spine and adds the spine's route to the leaf's subnet. Returns
+    /// the interface indices of the uplinks.
     fn link_spines(&self, netlink: &mut Netlink, spines: &[OwnedFd]) -> Result<Vec<u32>> {
         let (gateway, mut uplinks) = (self.subnet.gateway(), Vec::new());
         for (number, (namespace, spine)) in (1..).zip(spines.iter().zip(&self.plan.spines)) {
@@ -156,8 +158,8 @@ impl LeafMaker<'_> {
         Ok(uplinks)
     }
 
-    /// A route to each end behind another leaf. All ends here send by this leaf, so the first
-    /// stands for all.
+    /// Adds a route to each endpoint on another leaf. All local endpoints share these routes, so
+    /// the first one determines the spine.
     fn route(&self, netlink: &mut Netlink, uplinks: &[u32]) -> Result<()> {
         let Some(here) = self.nodes.first() else { return Ok(()) };
         for (id, address) in &self.plan.ends {
@@ -167,7 +169,7 @@ impl LeafMaker<'_> {
             let spine = spine as usize;
             netlink.add_route((*address, 32), self.plan.spines[spine], uplinks[spine])?;
             if id == CLIENTS {
-                // A balancer stands beside the clients, and is reached like them.
+                // The load balancer is on the clients' leaf, so it uses the same route.
                 netlink.add_route(
                     (self.plan.balancer, 32),
                     self.plan.spines[spine],

@@ -1,14 +1,12 @@
-//! The kernel's leaf–spine: a router for each rack, and the cuts of each in its own namespace.
+//! Implements a leaf–spine network in the kernel, with one router namespace per rack.
 //!
-//! Every packet to an end crosses that end's leaf, wherever it comes from, so a directed link is
-//! cut at its destination's leaf. A change is applied at all leaves at once, each in one atomic
-//! step of its own; between the first and the last there is the time of one such step. What one
-//! leaf refuses is taken back at the others.
+//! Every packet to an endpoint crosses that endpoint's leaf router, so a directed link is cut at
+//! the leaf of its destination. A change is applied to all leaves in parallel. It is atomic on each
+//! leaf, and the leaves differ by at most the duration of one update. If one leaf fails, all are
+//! rolled back.
 //!
-//! - `build`: the namespaces and their routes
-//!
-//! Unlike on the star, the clients' links can be cut too: they have a leaf of their own, the
-//! border.
+//! Unlike in the star topology, client links can be cut too, because the clients have their own
+//! leaf, the border. The `build` module creates the namespaces and routes.
 
 mod build;
 
@@ -27,29 +25,29 @@ use crate::{Error, Result};
 
 pub use self::build::{Built, FabricEnd, build, make_router};
 
-/// A leaf as the fabric takes it over.
+/// A leaf router, as passed to [`Fabric::open`].
 #[derive(Debug)]
 pub struct Leaf {
-    /// Its namespace.
+    /// The router's network namespace.
     pub namespace: OwnedFd,
-    /// Who is behind it.
+    /// IDs of the endpoints attached to this router.
     pub ends: BTreeSet<String>,
 }
 
-/// The kernel's network of leaves and spines.
+/// A leaf–spine network of kernel routers whose links can be cut.
 #[derive(Debug)]
 pub struct Fabric {
     leaves: Vec<(Links, BTreeSet<String>)>,
     addresses: BTreeMap<String, Ipv4Addr>,
-    /// From where the balancer sends what clients send to it, if there is one.
+    /// Source address of client traffic forwarded by the load balancer, if there is one.
     balancer: Option<Ipv4Addr>,
-    /// What was applied last.
+    /// The cuts last applied to each leaf, kept for rollback.
     applied: Mutex<Vec<AddressCuts>>,
 }
 
 impl Fabric {
-    /// Opens the cuts of every leaf, all by the back end that is the best at the first. `addresses`
-    /// are those of all ends, by name.
+    /// Sets up link control on every leaf, using the best back end that works on the first.
+    /// `addresses` maps each endpoint ID to its address.
     ///
     /// # Errors
     /// If no back end works.
@@ -67,7 +65,7 @@ impl Fabric {
         let links = Links::open_for(n_ends, &first.namespace, None, folders)?;
         let choice = Some(links.back_end());
         let rest: Vec<Leaf> = leaves.collect();
-        // Each try takes programs' starts: all at once.
+        // Opening a leaf spawns programs, so open the remaining leaves in parallel.
         let open = |leaf: &Leaf| Links::open_for(n_ends, &leaf.namespace, choice, folders);
         let others = at_once(&rest, open).into_iter().collect::<Result<Vec<Links>>>()?;
         let ends = rest.into_iter().map(|leaf| leaf.ends);
@@ -81,13 +79,13 @@ impl Fabric {
         })
     }
 
-    /// From now on the clients' links are those by way of the balancer as well.
+    /// Makes cuts of client links also apply to traffic from the load balancer at `address`.
     #[must_use]
     pub fn with_balancer(self, address: Ipv4Addr) -> Fabric {
         Fabric { balancer: Some(address), ..self }
     }
 
-    /// The better back ends that do not work here, with their reasons.
+    /// Returns the preferred back ends that do not work on this host, each with the reason.
     #[must_use]
     pub fn refused(&self) -> &[(BackEnd, String)] {
         self.leaves[0].0.refused()
@@ -98,7 +96,7 @@ impl Fabric {
         found.ok_or_else(|| Error::Unusable(format!("unknown node `{id}`")))
     }
 
-    /// The cuts of each leaf: of the links that lead to who is behind it.
+    /// Groups the cut links by the leaf router of their destination.
     fn by_leaf(&self, links: &BTreeMap<Pair, Quality>) -> Result<Vec<AddressCuts>> {
         let mut cuts = vec![AddressCuts::new(); self.leaves.len()];
         for pair in links.iter().filter(|(_, quality)| quality.cut).map(|(pair, _)| pair) {
@@ -113,14 +111,14 @@ impl Fabric {
         Ok(cuts)
     }
 
-    /// Applies at all leaves at once; says what each answered.
+    /// Applies the cuts to all leaves in parallel and returns each leaf's result.
     fn apply_all(&self, cuts: &[AddressCuts]) -> Vec<Result<Applied>> {
         at_once(self.leaves.iter().zip(cuts), |((links, _), cuts)| links.apply(cuts))
     }
 }
 
-/// Does the work of all of them at the same time, each on a thread of its own, and gives what it
-/// came to in their order. A panic goes on here.
+/// Applies `work` to each item on its own thread and returns the results in input order. Panics are
+/// propagated.
 fn at_once<T: Send, R: Send>(
     items: impl IntoIterator<Item = T>,
     work: impl Fn(T) -> R + Sync,
@@ -166,8 +164,7 @@ impl Network for Fabric {
         let cuts = self.by_leaf(links)?;
         let mut applied = self.applied.lock().expect("no holder of this lock panics");
         if let Some(error) = self.apply_all(&cuts).into_iter().find_map(Result::err) {
-            // A leaf that does not take back what it took is not healed by silence: the next
-            // change, or its probe, shows it.
+            // A failed rollback can be ignored here: the next change or its probe reveals it.
             drop(self.apply_all(&applied));
             return Err(error);
         }

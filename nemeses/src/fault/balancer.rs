@@ -1,5 +1,5 @@
-//! Faults of the balancer in front of the nodes ([`crate::balancer`]): its flow table is lost, its
-//! ports are used up.
+//! Defines the faults of the load balancer ([`crate::balancer`]): a conntrack flush and port
+//! exhaustion.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -44,7 +44,8 @@ fn resolved(balancer: BalancerTrouble) -> Resolved {
     Resolved { nodes: Vec::new(), key: None, state: State { balancer, ..State::default() } }
 }
 
-/// What is wrong with the balancer is seen by connections through it.
+/// Skips the fault if clients can reach no node, because it is verified with connections through
+/// the balancer.
 fn unless_all_are_cut_off(scene: &Scene<'_>) -> Result<(), Skipped> {
     match scene.now.is_reached_by_clients(scene.nodes) {
         true => Ok(()),

@@ -1,4 +1,4 @@
-//! Certificates that expire.
+//! Defines the fault that restarts a node with an expired TLS certificate.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

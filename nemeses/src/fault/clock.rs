@@ -1,4 +1,4 @@
-//! A node's wall clock: set off, drifting, strobing, standing still.
+//! Defines the wall-clock faults: jump, drift, strobe and freeze.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -22,14 +22,14 @@ pub(super) const CLOCK: FaultInfo = FaultInfo {
     draw: |dice| Fault::Clock(Clock { target: dice.target(), shape: draw_shape(dice) }),
 };
 
-/// From what two machines of one rack differ by after a bad day to a time zone taken for another,
-/// in ms.
+/// Clock jumps in ms, from a bad skew within one rack up to a wrong time zone.
 const JUMPS_MS: [i64; 6] = [100, 500, 2_500, 10_000, 60_000, 3_600_000];
-/// A real crystal is off by up to some hundred; but a fault of a second must show in that second.
+/// Drift rates. Real oscillators are off by a few hundred ppm at most, but the drift must be
+/// visible within a one-second fault.
 const DRIFTS_PPM: [i64; 3] = [10_000, 50_000, 200_000];
-/// How far a strobe goes, in ms.
+/// Strobe amplitudes, in ms.
 const STROBES_MS: [i64; 3] = [200, 5_000, 60_000];
-/// Longer than a request, about as long as one, shorter, in ms.
+/// Strobe periods in ms: longer than, similar to and shorter than a typical request.
 const PERIODS_MS: [u32; 3] = [200, 50, 5];
 
 /// Changes a node's wall clock.
@@ -63,7 +63,7 @@ pub enum ClockShape {
 }
 
 impl ClockShape {
-    /// What a clock of this shape is like.
+    /// Returns the clock skew that implements this shape.
     #[must_use]
     pub fn skew(&self) -> Skew {
         let right = Skew::default();
@@ -76,8 +76,8 @@ impl ClockShape {
     }
 }
 
-/// A jump is what happens most in practice (an administrator, a first answer of NTP), so it gets
-/// two cards of five.
+/// Generates a random clock fault. Jumps are the most common in practice (manual changes, a first
+/// NTP sync), so they have probability 2/5.
 fn draw_shape(dice: &mut Dice<'_>) -> ClockShape {
     let sign = if dice.card(2) == 0 { 1 } else { -1 };
     match dice.card(5) {
@@ -91,7 +91,7 @@ fn draw_shape(dice: &mut Dice<'_>) -> ClockShape {
     }
 }
 
-/// One of these, which begin with the mildest.
+/// Picks one of `values`, which are ordered from mildest to harshest, by the configured intensity.
 fn by_intensity<T: Copy>(dice: &mut Dice<'_>, figures: &[T]) -> T {
     let last = u32::try_from(figures.len() - 1).expect("a few figures");
     figures[dice.between(0, last) as usize]

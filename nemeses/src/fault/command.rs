@@ -1,7 +1,7 @@
-//! Faults of the user's own: commands begin and end them.
+//! Defines user-defined faults, which are injected and healed by running commands.
 //!
-//! The crate never sees the commands. It knows the faults by their names, which whoever read them has
-//! to [`define`] first.
+//! This crate never sees the commands, only the fault names. The code that reads the cluster file
+//! must register each name with [`define`] first.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -25,21 +25,23 @@ pub struct Command {
     pub target: Option<TargetChoice>,
 }
 
-/// One of the user's own.
+/// A registered user-defined fault kind.
 #[derive(Clone, Copy)]
 struct Own {
     info: &'static FaultInfo,
     is_of_nodes: bool,
 }
 
-/// There are as many as cluster files define, and each lives as long as the program.
+/// Registry of user-defined fault kinds. Entries are leaked, which is bounded by the number that
+/// cluster files define.
 static OWN: Mutex<Vec<Own>> = Mutex::new(Vec::new());
 
 fn own() -> MutexGuard<'static, Vec<Own>> {
     OWN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Makes a fault known. `is_of_nodes`: its commands run for one node, and not for all at once.
+/// Registers a user-defined fault kind. If `is_per_node`, its commands run for each target node
+/// rather than once for the cluster.
 pub fn define(name: &str, is_of_nodes: bool) -> &'static FaultInfo {
     let mut own = own();
     if let Some(known) = own.iter_mut().find(|known| known.info.name == name) {
@@ -53,20 +55,21 @@ pub fn define(name: &str, is_of_nodes: bool) -> &'static FaultInfo {
         needs: &[],
         nodes_min: 1,
         mechanism: Mechanism::Commands,
-        // A function cannot know the name: `Fault::draw` adds it.
+        // A function pointer cannot capture the name; `Fault::generate` supplies it.
         draw: |dice| Fault::Command(Command { name: String::new(), target: Some(dice.target()) }),
     }));
     own.push(Own { info, is_of_nodes });
     info
 }
 
-/// What is known of a fault that was made known.
+/// Returns the user-defined fault kind called `name`, or `None` if it is not registered.
 #[must_use]
 pub fn defined(name: &str) -> Option<&'static FaultInfo> {
     own().iter().find(|known| known.info.name == name).map(|known| known.info)
 }
 
-/// Draws one that was made known. Each draws as much chance as any other.
+/// Generates a fault of a registered kind. It always samples a target, so that all kinds advance
+/// the RNG equally.
 pub(super) fn draw(name: &str, dice: &mut super::Dice<'_>) -> Option<Fault> {
     let is_of_nodes = own().iter().find(|known| known.info.name == name)?.is_of_nodes;
     let target = Some(dice.target()).filter(|_| is_of_nodes);

@@ -1,4 +1,5 @@
-//! The chance in faults, all of it spent when the plan is drawn.
+//! Provides the random choices for generating faults. All are made when the plan is generated, none
+//! at run time.
 
 use std::ops::RangeInclusive;
 
@@ -9,25 +10,25 @@ use crate::capability::Capability;
 use crate::target::TargetChoice;
 use crate::topology::Topology;
 
-/// What faults are drawn from: the nodes, what the system can do, and a generator.
+/// A random number generator together with the cluster properties that constrain fault generation.
 pub struct Dice<'a> {
-    /// All nodes.
+    /// Names of all nodes.
     pub nodes: &'a [String],
-    /// Their failure domains, without which no fault by domain is drawn.
+    /// The nodes' failure domains; without them, no domain fault is generated.
     pub topology: Option<&'a Topology>,
-    /// What the system can do: a role that it cannot name is not drawn.
+    /// Capabilities of the system; roles that it cannot report are never targeted.
     pub capabilities: &'a [Capability],
-    /// How hard faults are, in percent of the way from the mildest to the hardest that a kind
-    /// draws.
+    /// Range of fault intensity in percent, from a kind's mildest parameters (0) to its harshest
+    /// (100).
     pub intensity: RangeInclusive<u32>,
-    /// Whom every fault hits that hits one node; none: whoever it draws.
+    /// Fixed target for all single-node faults, or `None` to choose at random.
     pub aim: Option<TargetChoice>,
-    /// Where the chance comes from.
+    /// The source of randomness.
     pub rng: &'a mut dyn Rng,
 }
 
 impl<'a> Dice<'a> {
-    /// Dice of any intensity.
+    /// Creates a generator with the full intensity range, no topology and no fixed target.
     pub fn new(
         nodes: &'a [String],
         capabilities: &'a [Capability],
@@ -36,8 +37,8 @@ impl<'a> Dice<'a> {
         Dice { nodes, topology: None, capabilities, intensity: 0..=100, aim: None, rng }
     }
 
-    /// A figure between the mildest and the hardest of a kind, whichever is larger, by the
-    /// intensity that is wanted.
+    /// Samples an intensity and interpolates between `mildest` and `hardest`, either of which may
+    /// be larger.
     pub fn between(&mut self, mildest: u32, hardest: u32) -> u32 {
         let percent = i64::from(self.rng.random_range(self.intensity.clone()).min(100));
         let (mildest, hardest) = (i64::from(mildest), i64::from(hardest));
@@ -45,41 +46,39 @@ impl<'a> Dice<'a> {
         u32::try_from(figure).expect("it lies between two figures of 32 bits")
     }
 
-    /// Whether the system can do, or tell, something.
     pub(super) fn can(&self, capability: Capability) -> bool {
         self.capabilities.contains(&capability)
     }
 
-    /// All nodes in a drawn order.
     pub(super) fn order(&mut self) -> Vec<String> {
         let mut order = self.nodes.to_vec();
         order.shuffle(&mut self.rng);
         order
     }
 
-    /// Anything in a drawn order.
     pub(super) fn shuffled<T>(&mut self, items: impl IntoIterator<Item = T>) -> Vec<T> {
         let mut items: Vec<T> = items.into_iter().collect();
         items.shuffle(&mut self.rng);
         items
     }
 
-    /// Any key in use.
+    /// Returns a random index that selects a key in use, modulo the number of keys.
     pub(super) fn key_pick(&mut self) -> u32 {
         self.rng.random_range(0..1 << 16)
     }
 
-    /// One of so many cards.
+    /// Returns a uniformly random integer in `0..n`.
     pub(super) fn card(&mut self, of: u32) -> u32 {
         self.rng.random_range(0..of)
     }
 
-    /// One of these.
+    /// Returns a random element, or `None` if `choices` is empty.
     pub(super) fn one_of<T: Copy>(&mut self, choices: &[T]) -> Option<T> {
         choices.choose(&mut self.rng).copied()
     }
 
-    /// Half of the draws go to a role if the system has any: that is where the promises are kept.
+    /// Chooses a fault target. Half of the time it is the leader or coordinator, if the system
+    /// reports one, because those nodes enforce the guarantees.
     pub(super) fn target(&mut self) -> TargetChoice {
         let order = self.order();
         let key_pick = self.key_pick();

@@ -1,4 +1,5 @@
-//! A node's disk: its power, and what its operations come to.
+//! Defines the disk faults that make operations fail, slow them down or ignore fsync. The
+//! submodules add power loss, corruption and resource limits.
 
 pub mod damage;
 pub mod power;
@@ -67,7 +68,7 @@ pub(super) const SLOW_DISK: FaultInfo = FaultInfo {
     needs: &[],
     nodes_min: 1,
     mechanism: Mechanism::Disks,
-    // From a busy disk to one that misses election timeouts.
+    // Ranges from a busy disk to one slow enough to cause election timeouts.
     draw: |dice| {
         Fault::SlowDisk(SlowDisk { target: dice.target(), delay_ms: dice.between(5, 200).into() })
     },
@@ -128,7 +129,8 @@ pub struct LyingFsync {
     pub order: Vec<String>,
 }
 
-/// Chosen nodes that are up, with this wrong with their disks.
+/// Resolves `target` to running nodes whose disks can take `fault_state` on top of their active
+/// faults.
 fn troubled(
     target: &TargetChoice,
     scene: &Scene<'_>,
@@ -145,17 +147,17 @@ fn troubled(
     Ok(Resolved { nodes, key: target.key(scene.roles), state })
 }
 
-/// Why this cannot go wrong with a disk on top of what is.
+/// Returns why `added` cannot be combined with the `active` faults of a disk, or `None` if it can.
 fn why_not_also(now: &Trouble, trouble: &Trouble) -> Option<&'static str> {
     let mut both = now.clone();
     both.and(trouble);
     if trouble.may_end_a_node() && now.may_end_a_node() {
-        // Two errors at once would hide which one a node met, and a node that ended of one cannot
-        // meet the other.
+        // Two simultaneous errors would hide which one the node hit, and a node that exits on the
+        // first never sees the second.
         Some("already affected by a disk error")
     } else if trouble.may_end_a_node() && now.lies() {
-        // The end of a lie is a power cut, and its proof needs bytes; and damage is done to durable
-        // bytes, of which such a disk has no new ones.
+        // A lying fsync ends with a power cut, and verifying that needs successful writes.
+        // Corruption needs durable data, and such a disk has no new durable data.
         Some(
             "using a disk that ignores fsync, which prevents Squall from verifying another disk \
              fault",
@@ -267,7 +269,7 @@ impl Family for LyingFsync {
         if self.order.iter().all(lies_already) {
             return Err(Skipped("this fault is already active on all nodes".into()));
         }
-        // A lie is proved by bytes, and its end by what a power cut takes of them.
+        // Verifying a lying fsync needs successful writes, which the final power cut then discards.
         if let Some(node) = scene.disk_of(&self.order, Trouble::may_end_a_node) {
             return Err(Skipped(format!(
                 "another fault makes the disk of {node} fail, so this fault cannot be verified"

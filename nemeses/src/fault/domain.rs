@@ -1,5 +1,5 @@
-//! Faults by failure domain: a lost leaf, a lost spine, a slow region. They need a topology
-//! ([`crate::topology`]), which says whom they hit.
+//! Defines the faults of failure domains: an isolated rack, a failed spine and a slow region. The
+//! topology ([`crate::topology`]) determines the affected links.
 
 use std::collections::BTreeMap;
 
@@ -83,7 +83,7 @@ pub struct RegionSlow {
     pub quality: Quality,
 }
 
-/// Why no fault of a kind can be done where nodes stand so; `None` if one can.
+/// Returns why the fault `kind` cannot be injected with this topology, or `None` if it can.
 pub(super) fn impossible(kind: &str, topology: Option<&Topology>) -> Option<String> {
     let Some(topology) = topology else {
         return Some("this fault needs failure domains; add them with `--topology 3x2`".into());
@@ -97,7 +97,7 @@ fn draw_domain(dice: &mut Dice<'_>, tier: impl Fn(&Topology) -> Tier) -> String 
     dice.one_of(&domains).unwrap_or_default().to_owned()
 }
 
-/// The spines, from 1, that carry something.
+/// Returns the 1-based numbers of the spines that carry traffic.
 fn busy_spines(topology: &Topology) -> Vec<u32> {
     (1..=topology.spines).filter(|spine| topology.is_busy(spine - 1)).collect()
 }
@@ -111,7 +111,8 @@ fn check_domain(domain: &str, ground: Ground<'_>, kind: &str) -> Result<(), Stri
     Err(format!("unknown failure domain `{domain}`; the domains are {}", known.join(", ")))
 }
 
-/// All of these links cut: between nodes as partitions cut them, those of clients as bad links.
+/// Returns the state that cuts `links`: node links as partition cuts, client links through their
+/// link quality.
 fn cut(links: Vec<Pair>) -> State {
     let of_clients = |pair: &Pair| pair.from == CLIENTS || pair.to == CLIENTS;
     let (clients, nodes): (Vec<Pair>, Vec<Pair>) = links.into_iter().partition(of_clients);
@@ -122,8 +123,8 @@ fn cut(links: Vec<Pair>) -> State {
     }
 }
 
-/// What is left of a fault that only cuts, where others do the same already: nothing new could be
-/// seen of it.
+/// Resolves a fault that only cuts links. It is skipped if all are already cut, because it would
+/// have no observable effect.
 fn cut_anew(state: State, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
     let is_cut = |pair: &Pair| scene.now.links.get(pair).is_some_and(|quality| quality.cut);
     if state.cuts.is_subset(&scene.now.cuts) && state.links.keys().all(is_cut) {

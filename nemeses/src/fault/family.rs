@@ -1,4 +1,5 @@
-//! What every kind of fault can do, and the checks that all of them share.
+//! Defines the trait that all fault kinds implement and the context in which they are validated and
+//! resolved.
 
 use super::settle::check_choice;
 use super::{FaultInfo, Pulse, Resolved};
@@ -9,34 +10,34 @@ use crate::target::{Roles, Skipped, TargetChoice};
 use crate::topology::Topology;
 use crate::world::State;
 
-/// What the harness must find out before a fault can be resolved.
+/// The roles that the harness must look up before a fault can be resolved.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Asks {
-    /// Who leads.
+    /// Whether the current leader is needed.
     pub leader: bool,
-    /// Who asks to be it.
+    /// Whether the current election candidates are needed.
     pub candidate: bool,
-    /// How far each node's log goes.
+    /// Whether the length of each node's log is needed.
     pub logs: bool,
-    /// Who serves the key at this place, modulo their number, of those in use.
+    /// Index of the key whose replicas are needed, modulo the number of keys in use.
     pub key_pick: Option<u32>,
-    /// On which node the event happened that the fault waited for.
+    /// Whether the node that emitted the fault's trigger event is needed.
     pub source: bool,
 }
 
 impl Asks {
-    /// Who leads, and nothing else.
+    /// A query for the leader only.
     pub const LEADER: Asks =
         Asks { leader: true, candidate: false, logs: false, key_pick: None, source: false };
 
-    /// Who serves a key, and nothing else.
+    /// Returns a query for only the coordinator and replicas of the key that `key_pick` selects.
     #[must_use]
     pub fn servers_of(key_pick: u32) -> Asks {
         Asks { key_pick: Some(key_pick), ..Asks::default() }
     }
 
-    /// What a system must be able to say to answer. Where every node may coordinate, no system has
-    /// to say who does, but who holds the key.
+    /// Returns the capabilities needed to answer this query. A key needs only its replicas, because
+    /// in some systems any node can coordinate.
     #[must_use]
     pub fn needs(&self) -> Vec<Capability> {
         let asked = [
@@ -49,26 +50,26 @@ impl Asks {
     }
 }
 
-/// Where faults happen: the nodes, and how they are spread over failure domains.
+/// The nodes of a cluster and their failure domains.
 #[derive(Clone, Copy, Debug)]
 pub struct Ground<'a> {
-    /// All nodes.
+    /// Names of all nodes.
     pub nodes: &'a [String],
-    /// Spare nodes. Where a fault is resolved: those that can be taken now, who never ran first;
-    /// they are none of `nodes`.
+    /// Spare nodes, disjoint from `nodes`. When resolving a fault, only the available ones, with
+    /// those that never ran first.
     pub spares: &'a [String],
-    /// Their racks, zones and regions, if they are in any.
+    /// The nodes' racks, zones and regions, if configured.
     pub topology: Option<&'a Topology>,
 }
 
-/// What nodes are in and behind, as far as it decides which faults there can be.
+/// The features of a deployment that determine which fault kinds are possible.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Site<'a> {
-    /// Racks, zones and regions, if the nodes are in any.
+    /// The nodes' racks, zones and regions, if configured.
     pub topology: Option<&'a Topology>,
-    /// Whether a balancer is in front of the nodes.
+    /// Whether a load balancer is in front of the nodes.
     pub balancer: bool,
-    /// Whether there are spare nodes beside the members.
+    /// Whether there are spare nodes in addition to the members.
     pub spares: bool,
 }
 
@@ -84,23 +85,23 @@ impl<'a> From<&'a Vec<String>> for Ground<'a> {
     }
 }
 
-/// What a fault is resolved against.
+/// The cluster state against which a fault is resolved.
 #[derive(Clone, Copy, Debug)]
 pub struct Scene<'a> {
-    /// All nodes that are there: those of the beginning, and spare nodes that joined.
+    /// The initial nodes and the spare nodes that have joined.
     pub nodes: &'a [String],
-    /// Spare nodes that can be taken now, who never ran first.
+    /// The available spare nodes, with those that never ran first.
     pub spares: &'a [String],
-    /// Their failure domains, if they are in any.
+    /// The nodes' failure domains, if configured.
     pub topology: Option<&'a Topology>,
-    /// The state of the world, with nodes that are down for other reasons added.
+    /// The current desired state, plus nodes that are down for other reasons.
     pub now: &'a State,
-    /// What was found out because the fault asked for it.
+    /// The answers to the fault's role query.
     pub roles: &'a Roles,
 }
 
 impl Scene<'_> {
-    /// The first of these nodes with such a trouble of its disk.
+    /// Returns the first of `nodes` whose disk fault state satisfies `predicate`.
     pub(super) fn disk_of<'n>(
         &self,
         nodes: &'n [String],
@@ -110,47 +111,46 @@ impl Scene<'_> {
     }
 }
 
-/// One kind of fault. What is the same for all that hit chosen nodes is given.
+/// The behaviour of one fault kind. The default methods suit faults that target chosen nodes.
 pub(super) trait Family {
-    /// What is known of the kind.
+    /// Returns the static description of this fault kind.
     fn info(&self) -> &'static FaultInfo;
 
-    /// The choice of the nodes it hits, if it leaves one.
+    /// Returns the fault's target choice, if it has one.
     fn target(&self) -> Option<&TargetChoice>;
 
-    /// The same, for what a plan leaves out.
+    /// Returns the target choice mutably, to fill in defaults that a plan omits.
     fn target_mut(&mut self) -> Option<&mut TargetChoice>;
 
-    /// The order of all nodes in which it looks for those it hits, if it has one: where a plan
-    /// leaves it out, it is drawn.
+    /// Returns the node order used to select targets, if any. An order that the plan omits is
+    /// generated at random.
     fn order_mut(&mut self) -> Option<&mut Vec<String>> {
         self.target_mut().and_then(TargetChoice::order_mut)
     }
 
-    /// Whether it can hit several nodes at once.
     fn takes_several(&self) -> bool {
         true
     }
 
-    /// Settles who is hit, and what is asked of the world.
+    /// Chooses the target nodes and computes the state that the fault imposes.
     fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped>;
 
-    /// Its beat, if it comes and goes while it is in force.
+    /// Returns the on/off cycle of an intermittent fault.
     fn pulse(&self) -> Option<Pulse> {
         None
     }
 
-    /// What it asks of the links that it hits, if it hits any.
+    /// Returns the quality that the fault imposes on its links, if it is a link fault.
     fn quality(&self) -> Option<Quality> {
         None
     }
 
-    /// Checks its figures; names the one at fault.
+    /// Checks the fault's parameters; the error names the invalid one.
     fn check(&self) -> Result<(), String> {
         Ok(())
     }
 
-    /// Checks what a person wrote; names the word at fault.
+    /// Validates a hand-written fault; the error names the invalid field or value.
     fn validate(&self, nodes: &[String]) -> Result<(), String> {
         self.check()?;
         let Some(target) = self.target() else { return Ok(()) };
@@ -163,18 +163,19 @@ pub(super) trait Family {
         }
     }
 
-    /// Like [`Family::validate`], for kinds that know of failure domains.
+    /// Like [`FaultBehaviour::validate`], for kinds that also depend on the topology or spare
+    /// nodes.
     fn validate_on(&self, ground: Ground<'_>) -> Result<(), String> {
         self.validate(ground.nodes)
     }
 
-    /// What must be known before it can be resolved.
+    /// Returns the roles that must be looked up before the fault can be resolved.
     fn asks(&self) -> Asks {
         self.target().map_or_else(Asks::default, TargetChoice::asks)
     }
 }
 
-/// What a kind says of its choice whose field `target` is all that decides it.
+/// Implements `target` and `target_mut` for a fault with a `target` field.
 macro_rules! hits_target {
     () => {
         fn target(&self) -> Option<&TargetChoice> {
@@ -187,7 +188,7 @@ macro_rules! hits_target {
     };
 }
 
-/// The same of one that leaves no choice.
+/// Implements `target` and `target_mut` for a fault without a target choice.
 macro_rules! hits_no_target {
     () => {
         fn target(&self) -> Option<&TargetChoice> {

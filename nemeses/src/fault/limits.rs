@@ -1,4 +1,4 @@
-//! What a node may use: too little processor time, no more memory, no more descriptors.
+//! Defines the faults that limit a node's CPU time, memory and file descriptors.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,7 @@ pub(super) const CPU: FaultInfo = FaultInfo {
     needs: &[],
     nodes_min: 1,
     mechanism: Mechanism::Limits,
-    // At 20 % our stores are slower; at 1 % they miss every deadline.
+    // At 20% the bundled stores slow down; at 1% they miss every deadline.
     draw: |dice| Fault::Cpu(Cpu { target: dice.target(), percent: dice.between(20, 1) }),
 };
 
@@ -46,7 +46,7 @@ pub(super) const FD: FaultInfo = FaultInfo {
 };
 
 impl FaultInfo {
-    /// The controller of control groups that it needs, if it needs one.
+    /// Returns the cgroup controller that this fault kind needs, if any.
     #[must_use]
     pub fn controller(&self) -> Option<Controller> {
         match self.name {
@@ -87,8 +87,8 @@ pub struct Fd {
     pub spare: u32,
 }
 
-/// Descriptors more than a process has, at most: any kernel lets a process have a million
-/// (fs.nr_open), and who has so many to spare is not limited.
+/// Maximum number of spare descriptors. A larger value is no effective limit, and this one stays
+/// well below the kernel's default `fs.nr_open` of about a million.
 const SPARE_MAX: u32 = 100_000;
 
 fn limited(
@@ -143,8 +143,8 @@ impl Family for Memory {
         let limits = Limits { spare_memory_kib: Some(self.spare_kib), ..Limits::default() };
         let nodes = self.target.settle(scene, unless_down(scene.now))?;
         let mut resolved = limited(nodes, &self.target, scene, &limits);
-        // They stay down until the heal: nobody else is to start one while there is no memory to
-        // start in.
+        // Keep the targets down until the heal, so that nothing restarts them without enough
+        // memory.
         resolved.state.down = resolved.nodes.iter().cloned().gather();
         Ok(resolved)
     }

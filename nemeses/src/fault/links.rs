@@ -1,5 +1,5 @@
-//! Bad links: slow, lossy, narrow, out of order, flapping. What a link's quality can be is said by
-//! [`Quality`]; a kind here may set a part of it.
+//! Defines the faults that degrade links: delay, loss, rate limits, reordering, flapping and
+//! others. Each kind sets some of the fields of [`LinkQuality`].
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,23 +16,24 @@ use crate::ordered::Gather;
 use crate::target::{KeyRoles, Skipped, TargetChoice};
 use crate::world::State;
 
-/// A hundredth is seen in some thousand packets; more than this is a cut, for which there are other
-/// faults.
+/// Range of per-packet probabilities. A probe of a few thousand packets detects 1%; above the
+/// maximum, the fault amounts to a cut.
 const SHARE_PPM_MIN: u64 = 10_000;
 const SHARE_PPM_MAX: u64 = 990_000;
-/// Longer than an idle link takes on a loaded machine.
+/// Minimum delay; it exceeds the latency of a healthy link on a loaded machine.
 const DELAY_US_MIN: u64 = 5_000;
-/// Longer than a loaded machine leaves a thread alone.
+/// Minimum outage; it exceeds the scheduling delay on a loaded machine.
 const GATE_US_MIN: u64 = 30_000;
-/// The longest that a gate stays as it is: a probe has to see it both ways, and other faults wait
-/// for the probe.
+/// Maximum length of a gate's open or closed phase. A probe must observe both phases, and other
+/// faults wait for the probe.
 const GATE_US_MAX: u64 = 2_000_000;
-/// A pace of which a probe sees some packets, and one that it can tell from no bottleneck.
+/// Range of rate limits: high enough for a probe to receive some packets, and low enough to differ
+/// from an unlimited link.
 const KBIT_PER_S_MIN: u64 = 256;
 const KBIT_PER_S_MAX: u64 = 100_000;
-/// So that some full packets find room at the slowest pace.
+/// Minimum queue length, so that a few full-size packets fit at the lowest rate.
 const QUEUE_US_MIN: u64 = 200_000;
-/// No ordinary packet is larger than 1500 bytes.
+/// Largest MTU that has an effect, as ordinary packets are at most 1500 bytes.
 const MTU_MAX: u64 = 1_499;
 
 /// Degrades a set of network links.
@@ -47,8 +48,8 @@ pub struct LinkFault<K> {
     kind: PhantomData<K>,
 }
 
-/// What a plan says of a [`LinkFault`]. All kinds say the same, so the code that reads and writes it
-/// is compiled once and not for each kind.
+/// The serialised form of a [`LinkFault`]. It is not generic, so that the serde code is compiled
+/// once rather than for each kind.
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "LinkFault", expecting = "struct LinkFault", deny_unknown_fields)]
 struct Written<'a> {
@@ -88,17 +89,18 @@ pub enum On {
     Clients(TargetChoice),
 }
 
-/// One kind of bad link.
+/// A marker type for one kind of link fault.
 pub trait LinkKind: Clone + std::fmt::Debug + PartialEq + Eq + 'static {
-    /// What is known of it.
+    /// Returns the static description of this fault kind.
     fn info() -> &'static FaultInfo;
 
-    /// The part of a quality that a fault of this kind may set; all else is left out.
+    /// Returns `quality` with only the fields that this kind may set; the others have their
+    /// defaults.
     fn part(quality: &Quality) -> Quality;
 }
 
 impl<K: LinkKind> LinkFault<K> {
-    /// A fault of this kind.
+    /// Creates a fault that imposes `quality` on the links that `on` selects.
     #[must_use]
     pub fn new(on: On, quality: Quality) -> LinkFault<K> {
         LinkFault { on, quality, kind: PhantomData }
@@ -148,7 +150,7 @@ impl<K: LinkKind> Family for LinkFault<K> {
     }
 }
 
-/// A fault that could not be told from none, or from a cut, must not be asked for.
+/// Rejects a quality that a probe could not distinguish from a healthy link or from a cut.
 pub(super) fn check_visible(quality: &Quality) -> Result<(), String> {
     let Quality { reorder, rate, burst, .. } = quality;
     let gates = [("flap", quality.flap), ("stall", quality.stall)];
@@ -191,7 +193,8 @@ fn visible(name: &str, value: u64, least: u64, most: u64) -> Result<(), String> 
     }
 }
 
-/// Links that are cut by another fault show nothing of this one.
+/// Resolves a link fault. It is skipped if it would have no observable effect, because other faults
+/// already cut or degrade all its links.
 pub(super) fn resolved(
     nodes: Vec<String>,
     key: Option<KeyRoles>,
@@ -205,7 +208,7 @@ pub(super) fn resolved(
             scene.nodes.len()
         )));
     }
-    // A connection needs both ways.
+    // A TCP connection needs both directions.
     let is_hidden = |(pair, quality): (&Pair, &Quality)| {
         is_cut(pair) || ((quality.resets > 0 || quality.refuse) && is_cut(&pair.back()))
     };
@@ -224,8 +227,8 @@ pub(super) fn resolved(
 }
 
 impl On {
-    /// One node's links are bad three times out of four: all links at once slow everything down
-    /// alike.
+    /// Generates a random selector. Three times out of four it selects one node's links, because
+    /// degrading all links only slows the whole cluster evenly.
     fn draw(dice: &mut Dice<'_>) -> On {
         match dice.card(4) {
             0 => On::Everywhere,
@@ -260,7 +263,7 @@ impl On {
         }
     }
 
-    /// The nodes that were chosen, and the links.
+    /// Returns the target nodes and the selected links.
     fn settle(&self, scene: &Scene<'_>) -> Result<(Vec<String>, BTreeSet<Pair>), Skipped> {
         let chosen = match self.target() {
             Some(target) => target.settle(scene, unless_down(scene.now))?,
@@ -310,8 +313,8 @@ fn check_links<'a>(links: impl Iterator<Item = &'a Pair>, nodes: &[String]) -> R
     if any { Ok(()) } else { Err("`links` is empty".into()) }
 }
 
-/// Declares kinds of bad links: the type, its `FaultInfo`, the part of a quality that is its, and
-/// how one is drawn.
+/// Declares link fault kinds: for each, the marker type, its `FaultInfo`, the quality fields that
+/// it may set and its random generator.
 macro_rules! link_kinds {
     ($($(#[$doc:meta])* $kind:ident $info:ident $name:literal $about:literal [$($field:ident),+] $on:expr, $draw:expr;)*) => {$(
         $(#[$doc])*
@@ -348,14 +351,14 @@ macro_rules! link_kinds {
 }
 
 link_kinds! {
-    /// Packets are late.
+    /// The link fault that delays packets.
     Delay DELAY "delay" "delay packets by a fixed time, optionally with jitter; packet order is preserved" [delay_us, jitter_us] On::draw, |dice| {
         let delay_us = u64::from(dice.between(20_000, 400_000));
         Quality { delay_us, jitter_us: delay_us / pick(dice, &[u64::MAX, 10, 4]), ..Quality::default() }
     };
-    /// Packets are lost.
+    /// The link fault that drops packets.
     Loss LOSS "loss" "drop packets, individually or in bursts" [loss_ppm, burst] On::draw, |dice| match dice.card(3) {
-        // Mean losses of 9 to 50 %, in bursts of four to ten packets.
+        // Mean loss of 9% to 50%, in bursts of four to ten packets.
         0 => Quality { burst: Some(Burst {
             enter_ppm: dice.between(25_000, 100_000),
             leave_ppm: pick(dice, &[100_000, 250_000]),
@@ -363,57 +366,57 @@ link_kinds! {
         }), ..Quality::default() },
         _ => Quality { loss_ppm: dice.between(50_000, 500_000), ..Quality::default() },
     };
-    /// Packets arrive twice.
+    /// The link fault that duplicates packets.
     Duplicate DUPLICATE "duplicate" "duplicate packets" [duplicate_ppm] On::draw, |dice| {
         Quality { duplicate_ppm: dice.between(50_000, 500_000), ..Quality::default() }
     };
-    /// Packets overtake each other.
+    /// The link fault that reorders packets.
     Reordering REORDER "reorder" "reorder packets by delaying some so that later ones overtake them" [reorder] On::draw, |dice| {
         let share_ppm = dice.between(50_000, 250_000);
         Quality { reorder: Some(Reorder { share_ppm, by_us: dice.between(2_000, 20_000).into() }), ..Quality::default() }
     };
-    /// Packets are damaged on the wire.
+    /// The link fault that corrupts packets, so that their checksums fail.
     Corrupt CORRUPT "corrupt" "flip bits in packets; the receiver's kernel detects the bad checksum and drops them" [corrupt_ppm] On::draw, |dice| {
         Quality { corrupt_ppm: dice.between(50_000, 300_000), ..Quality::default() }
     };
-    /// Packets are damaged where no checksum sees it.
+    /// The link fault that corrupts payloads but keeps their checksums valid.
     CorruptPastChecksum CORRUPT_PAST_CHECKSUM "corrupt-past-checksum" "flip bits in packet payloads and fix up the checksum, so that only the application can \
          detect the corruption"
     [corrupt_past_checksum_ppm] On::draw, |dice| {
         Quality { corrupt_past_checksum_ppm: dice.between(50_000, 200_000), ..Quality::default() }
     };
-    /// Links are narrow.
+    /// The link fault that limits bandwidth.
     Narrow RATE "rate" "limit the bandwidth of links; excess packets are queued" [rate] On::draw, |dice| {
         let kbit_per_s = dice.between(10_000, 512).into();
         Quality { rate: Some(Rate { kbit_per_s, queue_us: pick(dice, &[300_000, 800_000]) }), ..Quality::default() }
     };
-    /// Connections are reset.
+    /// The link fault that resets TCP connections.
     Reset RESET "reset" "reset TCP connections at both ends, either once or throughout the fault (on the `kernel` \
          network, each end is reset when it next sends a packet)" [resets, refuse] On::draw, |dice| match dice.card(4) {
         0 => Quality { refuse: true, ..Quality::default() },
         _ => Quality { resets: 1, ..Quality::default() },
     };
-    /// Large packets vanish.
+    /// The link fault that drops large packets (a path MTU black hole).
     BlackHole MTU "mtu" "silently drop large packets (a path MTU black hole)" [mtu] On::draw, |dice| {
         Quality { mtu: u16::try_from(dice.between(1400, 576)).ok(), ..Quality::default() }
     };
-    /// A receiver takes its packets in gulps.
+    /// The link fault that buffers a node's incoming packets and delivers them in bursts.
     SlowReceiver SLOW_RECEIVER "slow-receiver" "buffer the packets sent to a node and deliver them in bursts" [stall] |dice| On::To(dice.target()), |dice| {
         let closed_us = dice.between(100_000, 600_000).into();
         Quality { stall: Some(Gate { first_us: 0, closed_us, open_us: pick(dice, &[20_000, 50_000, 100_000]) }), ..Quality::default() }
     };
-    /// Links come and go.
+    /// The link fault that repeatedly cuts and restores links.
     Flapping FLAPPING "flapping" "repeatedly cut and restore links" [flap] On::draw, |dice| {
         let closed_us = dice.between(60_000, 300_000).into();
         Quality { flap: Some(Gate { first_us: 0, closed_us, open_us: pick(dice, &[60_000, 200_000, 400_000]) }), ..Quality::default() }
     };
-    /// Clients do not reach a node.
+    /// The link fault that cuts a node off from the clients.
     ClientCut CLIENT_CUT "client-cut" "cut a node off from the clients, but not from the other nodes" [cut, cut_ports] |dice| On::Clients(dice.target()), |_| {
         Quality::cut()
     };
 }
 
-/// One of a few.
+/// Returns a random element, or the default value if `choices` is empty.
 fn pick<T: Copy + Default>(dice: &mut Dice<'_>, choices: &[T]) -> T {
     dice.one_of(choices).unwrap_or_default()
 }
@@ -427,9 +430,9 @@ pub(super) const SWIZZLE: FaultInfo = FaultInfo {
     draw: |dice| Fault::Swizzle(Swizzle::draw(dice)),
 };
 
-/// Between two cuts, and between two heals.
+/// Interval between consecutive cuts, and between consecutive heals.
 const SWIZZLE_STEP_US: u64 = 40_000;
-/// How long all of them are cut.
+/// Additional time during which all selected links are cut together.
 const SWIZZLE_ALL_US: u64 = 150_000;
 
 /// Cuts links one by one and heals them one by one.
@@ -441,7 +444,7 @@ pub struct Swizzle {
 }
 
 impl Swizzle {
-    /// The links between a few nodes and all others, both ways at once.
+    /// Generates a swizzle of the links between a few nodes and all others, in both directions.
     fn draw(dice: &mut Dice<'_>) -> Swizzle {
         let order = dice.order();
         let n_hit = 1 + dice.card((order.len() as u32 / 2).max(1)) as usize;

@@ -1,4 +1,5 @@
-//! What only the system itself can do: hand its leadership over, change its members.
+//! Defines the faults that the system under test carries out on request: leadership transfers and
+//! membership changes.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -38,7 +39,8 @@ pub(super) const SHRINK: FaultInfo = FaultInfo {
     mechanism: Mechanism::System,
     draw: |dice| {
         let most = u32::try_from(dice.nodes.len()).unwrap_or(u32::MAX).saturating_sub(1);
-        // At the hardest a majority of the cluster goes, and what is left tolerates nothing.
+        // At the highest intensity a majority is removed, and the remaining cluster tolerates no
+        // failure.
         let to = dice.between(most, 1).clamp(1, most.max(1));
         Fault::Shrink(Shrink { order: dice.order(), to })
     },
@@ -87,8 +89,8 @@ pub struct Shrink {
     pub to: u32,
 }
 
-/// Skips a fault that removes members while another one does. With two out of three gone, the third
-/// would be a cluster of its own.
+/// Skips a fault that removes members while another such fault is active. With two of three members
+/// removed, the third would be a cluster of its own.
 fn unless_members_are_out(now: &State) -> Result<(), Skipped> {
     match now.removed.first() {
         Some(out) => Err(Skipped(format!(
@@ -109,7 +111,7 @@ impl Family for Secede {
         Asks::LEADER
     }
 
-    /// The world gets the cut alone: the request is to come to nothing.
+    /// Resolves to the cuts only, because the membership request is expected to fail.
     fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
         unless_members_are_out(scene.now)?;
         let unfit = |node: &str| {
@@ -143,8 +145,8 @@ impl Family for Shrink {
         }
     }
 
-    /// Those that stay run, so that they are a cluster: who is down or stopped changes places with
-    /// one that is not.
+    /// Chooses running nodes as the remaining members, so that they form a working cluster. Nodes
+    /// that are down or paused are removed instead.
     fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
         unless_members_are_out(scene.now)?;
         let is_away = |node: &&String| unless_down_or_paused(scene.now)(node).is_some();
@@ -177,7 +179,7 @@ impl Family for Transfer {
         false
     }
 
-    /// Whoever leads is not handed what it has.
+    /// Queries the leader, so that it is not chosen as the target of the transfer.
     fn asks(&self) -> Asks {
         Asks::LEADER
     }

@@ -1,14 +1,14 @@
-//! The faults there are: what a plan says, and what it comes to at run time.
+//! Defines the fault kinds, as written in a plan and as resolved at run time.
 //!
-//! A [`Fault`] is drawn when the plan is, with everything left to chance decided then: who comes
-//! first in an order, which shape. What is left open is only who plays a role, and
-//! [`Fault::resolve`] settles that without chance.
+//! All random choices of a [`Fault`], such as node order and shape, are made when the plan is
+//! generated. Only roles, such as the leader, stay open, and [`Fault::resolve`] resolves them
+//! deterministically.
 //!
-//! **A family of faults is one file here.** It holds a type per kind, which is what a plan says of
-//! it, its `FaultInfo`, and the trait `Family`. This file knows of it by a variant of [`Fault`], an
-//! arm of [`Fault::family`] and a line of [`FAULTS`]. What a kind asks for is a part of the
-//! [`State`] of the world, called its [`Mechanism`]: kinds of the same mechanism are applied,
-//! proved and healed by the same code.
+//! Each family of faults has its own file, with a type, a `FaultInfo` and an implementation of
+//! `FaultBehaviour` per kind. A kind is registered here with a variant of [`Fault`], an arm of
+//! `as_family!` and an entry in [`FAULTS`]. Each kind sets one part of the [`DesiredState`], its
+//! [`FaultMechanism`]; kinds with the same mechanism are applied, verified and healed by the same
+//! code.
 
 pub mod balancer;
 pub mod certificates;
@@ -58,55 +58,60 @@ use crate::capability::Capability;
 use crate::target::{Roles, Skipped};
 use crate::world::State;
 
-/// What is known of a kind of fault.
+/// Static description of a fault kind.
 #[derive(Clone, Copy, Debug)]
 pub struct FaultInfo {
-    /// The name that flags and plans use.
+    /// The kind's name in command-line flags and plans.
     pub name: &'static str,
-    /// One line for people.
+    /// One-line description for help output.
     pub about: &'static str,
-    /// What the system must be able to do.
+    /// Capabilities that the system under test must have.
     pub needs: &'static [Capability],
-    /// Fewest nodes of a cluster that it can be done to.
+    /// Minimum cluster size.
     pub nodes_min: u32,
-    /// Which part of the world it asks something of.
+    /// The part of the desired state that this kind sets.
     pub mechanism: Mechanism,
-    /// Draws one, using roles only if the system can name who plays them.
+    /// Generates a random fault of this kind. It targets a role only if the system reports that
+    /// role.
     pub draw: fn(&mut Dice<'_>) -> Fault,
 }
 
-/// A part of the world, and with it how something asked of it is applied, proved and healed.
+/// The part of the desired state that a fault sets, which determines how it is applied, verified
+/// and healed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Mechanism {
-    /// [`State::cuts`]: proved by datagrams over every pair of nodes.
+    /// [`DesiredState::cuts`]: verified by sending datagrams between every pair of nodes.
     Cuts,
-    /// [`State::links`]: proved by what links do to datagrams and connections of ours.
+    /// [`DesiredState::links`]: verified with probe datagrams and probe connections.
     Links,
-    /// [`State::down`]: proved by the end of the node's processes, and by their return.
+    /// [`DesiredState::down`]: verified by the exit and restart of the node's processes.
     Life,
-    /// [`State::paused`]: proved by the states of the node's threads.
+    /// [`DesiredState::paused`]: verified by the states of the node's threads.
     Motion,
-    /// [`State::clocks`]: proved by what the node's wall clock shows.
+    /// [`DesiredState::clocks`]: verified by reading the node's wall clock.
     Clocks,
-    /// [`State::limits`]: proved by what a process of ours can get in the node's group, and by what the kernel shows.
+    /// [`DesiredState::limits`]: verified by a probe process in the node's cgroup and by kernel
+    /// counters.
     Limits,
-    /// [`State::disks`]: proved by the bytes of a probe file, and by what its operations come to.
+    /// [`DesiredState::disks`]: verified by the content of a probe file and the results of
+    /// operations on it.
     Disks,
-    /// [`State::balancer`]: proved by connections of ours through it.
+    /// [`DesiredState::balancer`]: verified with probe connections through the load balancer.
     Balancer,
-    /// [`State::expired`]: proved by what nodes show in a TLS handshake.
+    /// [`DesiredState::expired`]: verified by the certificate that a node presents in a TLS
+    /// handshake.
     Certificates,
-    /// [`State::removed`], [`State::joined`] and [`State::led_by`]: asked of the system itself,
-    /// which may refuse; proved by what its leader shows.
+    /// [`DesiredState::removed`], [`DesiredState::joined`] and [`DesiredState::led_by`]: requested
+    /// from the system under test, which may refuse; verified by querying its leader.
     System,
-    /// [`State::commands`]: proved by how they end, and by a command that looks.
+    /// [`DesiredState::commands`]: verified by the commands' exit status and by a check command.
     Commands,
 }
 
 impl Mechanism {
-    /// Whether it is seen node by node, so that a fault of several nodes is to be seen on each of
-    /// them; else on the links, or by what the system says.
+    /// Returns whether the effect is verified on each target node, rather than on links or by
+    /// querying the system.
     #[must_use]
     pub fn is_of_nodes(self) -> bool {
         match self {
@@ -125,7 +130,7 @@ impl Mechanism {
     }
 }
 
-/// Every kind of fault but the [user's own](command).
+/// All built-in fault kinds; excludes [user-defined faults](command).
 pub const FAULTS: &[FaultInfo] = &[
     partition::PARTITION,
     process::KILL,
@@ -280,9 +285,8 @@ pub enum Fault {
 }
 
 impl FaultInfo {
-    /// Whether no honest system claims to survive it, so that it is injected only where it is asked
-    /// for by its name: a disk that lies about fsync or damages what it was given, a network whose
-    /// damage passes every checksum.
+    /// Returns whether the fault is outside the usual fault model, such as a lying fsync or silent
+    /// corruption on disk or past checksums. Such faults are injected only when requested by name.
     #[must_use]
     pub fn is_beyond_promises(&self) -> bool {
         let beyond = [
@@ -294,20 +298,20 @@ impl FaultInfo {
         beyond.iter().any(|info| info.name == self.name)
     }
 
-    /// Whether it hits failure domains, and so needs a topology.
+    /// Returns whether the fault targets failure domains and therefore needs a topology.
     #[must_use]
     pub fn is_by_domain(&self) -> bool {
         [domain::RACK_DOWN.name, domain::SPINE_CUT.name, domain::REGION_SLOW.name]
             .contains(&self.name)
     }
 
-    /// Whether it is one of the balancer in front of the nodes.
+    /// Returns whether the fault targets the load balancer in front of the nodes.
     #[must_use]
     pub fn is_of_balancer(&self) -> bool {
         self.mechanism == Mechanism::Balancer
     }
 
-    /// Why it cannot be done to nodes that stand so; `None` if it can.
+    /// Returns why this fault kind cannot be injected in `deployment`, or `None` if it can.
     #[must_use]
     pub fn impossible_on(&self, site: Site<'_>) -> Option<String> {
         if self.is_by_domain() {
@@ -320,14 +324,14 @@ impl FaultInfo {
         missing.then(|| "this fault needs a load balancer; add one with `--lb`".into())
     }
 
-    /// Whether it takes nodes that were no members at first.
+    /// Returns whether the fault adds spare nodes, which are not initial members.
     #[must_use]
     pub fn needs_spares(&self) -> bool {
         self.needs.contains(&Capability::Grow)
     }
 }
 
-/// A fault as what every kind can do.
+/// Matches any `Fault` and yields its payload, for coercion to a trait object.
 macro_rules! as_family {
     ($fault:expr) => {
         match $fault {
@@ -383,10 +387,10 @@ macro_rules! as_family {
 }
 
 impl Fault {
-    /// Draws a fault of a kind of [`FAULTS`], or one of the user's own.
+    /// Generates a random fault of the named kind, either from [`FAULTS`] or user-defined.
     ///
     /// # Panics
-    /// If there is no such kind: look it up first.
+    /// If the kind is unknown.
     pub fn draw(kind: &str, dice: &mut Dice<'_>) -> Fault {
         match FAULTS.iter().find(|info| info.name == kind) {
             Some(info) => (info.draw)(dice),
@@ -404,26 +408,26 @@ impl Fault {
         as_family!(self)
     }
 
-    /// What is known of its kind.
+    /// Returns the static description of the fault's kind.
     #[must_use]
     pub fn info(&self) -> &'static FaultInfo {
         self.family().info()
     }
 
-    /// Its kind's name.
+    /// Returns the name of the fault's kind, as used in flags and plans.
     #[must_use]
     pub fn kind(&self) -> &'static str {
         self.info().name
     }
 
-    /// Which part of the world it asks something of.
+    /// Returns the part of the desired state that the fault sets.
     #[must_use]
     pub fn mechanism(&self) -> Mechanism {
         self.info().mechanism
     }
 
-    /// Of so many members, how many it is sure to take away for as long as it is in force: they do
-    /// not run, reach nobody, or can write nothing.
+    /// Returns how many of `n_members` members are certain to be unavailable (not running, isolated
+    /// or unable to write) for the whole duration of the fault.
     #[must_use]
     pub fn n_taken_away(&self, n_members: usize) -> usize {
         let is_steady =
@@ -441,26 +445,26 @@ impl Fault {
         }
     }
 
-    /// Whether it is over when it is injected, so that it needs no duration.
+    /// Returns whether the fault is a one-off event that needs no duration.
     #[must_use]
     pub fn is_momentary(&self) -> bool {
         matches!(self, Fault::Transfer(_) | Fault::LbFlush(_))
     }
 
-    /// The order of all nodes in which it looks for those it hits, if a plan left that out: to be
-    /// drawn.
+    /// Returns the node order for target selection if the plan left it empty, so that the caller
+    /// can fill it.
     pub fn open_order(&mut self) -> Option<&mut Vec<String>> {
         self.family_mut().order_mut().filter(|order| order.is_empty())
     }
 
-    /// Makes it take no more spare nodes than there are.
+    /// Caps the number of spare nodes that the fault uses at `spares`.
     pub fn limit_spares(&mut self, spares: u32) {
         if let Fault::Grow(fault) = self {
             fault.by = fault.by.min(spares);
         }
     }
 
-    /// How many spare nodes it takes.
+    /// Returns the number of spare nodes that the fault uses.
     #[must_use]
     pub fn takes_spares(&self) -> u32 {
         match self {
@@ -470,7 +474,7 @@ impl Fault {
         }
     }
 
-    /// The failure domain that is away as a whole for as long as it is in force, if one is.
+    /// Returns the failure domain that the fault isolates for its whole duration, if any.
     #[must_use]
     pub fn takes_away(&self) -> Option<&str> {
         match self {
@@ -479,34 +483,35 @@ impl Fault {
         }
     }
 
-    /// Its beat, if it comes and goes while it is in force.
+    /// Returns the on/off cycle of an intermittent fault, or `None` for a steady one.
     #[must_use]
     pub fn pulse(&self) -> Option<Pulse> {
         self.family().pulse()
     }
 
-    /// What it asks of the links that it hits, if it hits any.
+    /// Returns the quality that the fault imposes on its links, or `None` if it is not a link
+    /// fault.
     #[must_use]
     pub fn quality(&self) -> Option<crate::link::Quality> {
         self.family().quality()
     }
 
-    /// Checks a fault that a person wrote.
+    /// Validates a hand-written fault against the cluster.
     ///
     /// # Errors
-    /// Names the word at fault.
+    /// A message that names the invalid field or value.
     pub fn validate<'a>(&self, ground: impl Into<Ground<'a>>) -> Result<(), String> {
         self.family().validate_on(ground.into())
     }
 
-    /// What must be known before it can be resolved.
+    /// Returns the roles that must be looked up before the fault can be resolved.
     #[must_use]
     pub fn asks(&self) -> Asks {
         self.family().asks()
     }
 
-    /// What must be known before whoever it struck in an earlier run is struck again: only where it
-    /// is no fault to do so.
+    /// Returns the roles to look up when replaying the fault against the targets of an earlier run.
+    /// Only a leadership transfer needs any, as it has no effect on the current leader.
     #[must_use]
     pub fn asks_again(&self) -> Asks {
         match self {
@@ -515,12 +520,12 @@ impl Fault {
         }
     }
 
-    /// Settles who is hit. `now` is the state of the world, with nodes that are down for other
-    /// reasons added; `roles` answers [`Fault::asks`], or says who was struck before, and answers
-    /// [`Fault::asks_again`].
+    /// Chooses the fault's target nodes. `current` is the current desired state, plus nodes that
+    /// are down for other reasons. `roles` answers [`Fault::role_query`]; in a replay, it holds the
+    /// earlier targets and answers [`Fault::replay_role_query`].
     ///
     /// # Errors
-    /// If nobody can be hit now.
+    /// If there is no eligible target.
     pub fn resolve<'a>(
         &self,
         ground: impl Into<Ground<'a>>,

@@ -1,4 +1,4 @@
-//! Cut links: who does not hear whom. The shapes themselves are drawn by [`crate::partition`].
+//! Defines the network partition fault. [`crate::partition`] computes the cuts of each shape.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -78,13 +78,14 @@ pub enum Shape {
 }
 
 impl Shape {
-    /// One node alone is what happens most in practice, so it gets two cards of seven.
+    /// Generates a random shape. A single isolated node is the most common in practice, so it has a
+    /// probability of at least 2/7.
     fn draw(dice: &mut Dice<'_>) -> Shape {
         let order = dice.order();
-        // Two nodes have no ring and no bridge.
+        // A ring or a bridge needs at least three nodes.
         let many = dice.nodes.len() > 2;
         match dice.card(7) {
-            // Whoever is aimed at is cut off.
+            // With a fixed target, always isolate that target.
             _ if dice.aim.is_some() => Shape::IsolateOne { target: dice.target() },
             0 => Shape::Halves { order },
             1 if many => Shape::MajoritiesRing { order },
@@ -98,7 +99,8 @@ impl Shape {
     }
 }
 
-/// A node that is not heard, one that hears nobody, or a half: the asymmetries that cost most.
+/// Chooses the nodes that cannot send in a one-way partition: one, all but one, or half. These are
+/// the most disruptive asymmetries.
 fn draw_muted(order: Vec<String>, dice: &mut Dice<'_>) -> Vec<String> {
     let n = order.len();
     let n_muted = dice.one_of(&[1, n.saturating_sub(1), n / 2]).unwrap_or(1).max(1);
@@ -162,7 +164,7 @@ impl Family for Partition {
         let Scene { nodes, now, roles, .. } = *scene;
         let mut hit = Vec::new();
         let mut key = None;
-        // Nodes on no side would join the sides.
+        // Include nodes that joined later; otherwise they would bridge the partition.
         let cuts = match &self.shape {
             Shape::Halves { order } => partition::halves(&with_newcomers(order, nodes)),
             Shape::MajoritiesRing { order } => {
@@ -188,7 +190,7 @@ impl Family for Partition {
                 cuts
             }
         };
-        // What the harness observed may name strangers; a cut must not.
+        // The observed roles may name unknown nodes; drop the cuts that involve them.
         let cuts: Cuts = cuts
             .into_iter()
             .filter(|(from, to)| nodes.contains(from) && nodes.contains(to))

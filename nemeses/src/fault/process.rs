@@ -1,4 +1,4 @@
-//! A node's processes: killed, stopped, once or again and again.
+//! Defines the faults that kill or pause a node's processes, once or repeatedly.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -35,8 +35,8 @@ pub(super) const RESTART_STORM: FaultInfo = FaultInfo {
     needs: &[Capability::Kill, Capability::Restart],
     nodes_min: 1,
     mechanism: Mechanism::Life,
-    // A start and its recovery take some 50 ms, an election 150 to 300 ms: from just up to just
-    // serving again.
+    // Start-up and recovery take about 50 ms and an election 150 to 300 ms, so the uptime ranges
+    // from just started to just serving again.
     draw: |dice| {
         Fault::RestartStorm(RestartStorm {
             target: dice.target(),
@@ -52,7 +52,8 @@ pub(super) const STUTTER: FaultInfo = FaultInfo {
     needs: &[Capability::Pause],
     nodes_min: 1,
     mechanism: Mechanism::Motion,
-    // Stops from below a heartbeat to beyond an election timeout, with hardly time to catch up.
+    // Pauses range from less than a heartbeat interval to more than an election timeout, with
+    // little time to catch up in between.
     draw: |dice| {
         Fault::Stutter(Stutter {
             target: dice.target(),

@@ -1,26 +1,26 @@
-//! What a fault came to, as receipts have it.
+//! Defines the result of resolving a fault, as recorded in receipts.
 
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::target::KeyRoles;
 use crate::world::State;
 
-/// The beat of a fault that comes and goes while it is in force, in milliseconds.
+/// The on/off cycle of an intermittent fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Pulse {
-    /// How long it asks for its state at a time.
+    /// Duration of each active phase, in milliseconds.
     pub on_ms: u64,
-    /// How long it asks for nothing in between.
+    /// Duration of each inactive phase, in milliseconds.
     pub off_ms: u64,
 }
 
-/// What a fault came to: enough to inject exactly this again.
+/// A fault with concrete targets; it holds enough to replay the same injection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Resolved {
-    /// The nodes that were chosen, if the fault chooses any: each of them is to be seen bitten, and
-    /// healed. Older histories have one, called `node`.
+    /// The target nodes, if any. Injection and heal are verified on each. Older histories have a
+    /// single name in the field `node`.
     #[serde(
         default,
         alias = "node",
@@ -28,14 +28,14 @@ pub struct Resolved {
         skip_serializing_if = "Vec::is_empty"
     )]
     pub nodes: Vec<String>,
-    /// The key whose servers are hit.
+    /// The key whose coordinator or replicas are targeted, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<KeyRoles>,
-    /// What the fault asks of the world.
+    /// The state that the fault imposes.
     pub state: State,
 }
 
-/// One name, as histories had it before faults hit several nodes, or a list of names.
+/// Deserialises a list of node names, or the single name that older histories contain.
 fn one_or_several<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]

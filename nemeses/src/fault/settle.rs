@@ -1,4 +1,5 @@
-//! A choice, settled: from what the harness observed, without any chance.
+//! Resolves a target choice to concrete nodes, deterministically, from the roles that the harness
+//! observed. Also validates the node lists in target choices.
 
 use std::collections::BTreeSet;
 
@@ -8,8 +9,8 @@ use crate::target::{KeyRoles, Roles, Several, Skipped, TargetChoice};
 use crate::world::State;
 
 impl TargetChoice {
-    /// Settles the choice: one node, or, of those that hit several at once, all of them. `unfit`
-    /// says of a node why it cannot be hit now.
+    /// Resolves the choice to one node, or to several for a minority or majority. `exclusion`
+    /// returns the reason why a node cannot be targeted at present.
     pub(crate) fn settle(
         &self,
         scene: &Scene<'_>,
@@ -40,7 +41,7 @@ impl TargetChoice {
         };
         match self {
             TargetChoice::Node(node) => fit(node, "node"),
-            // Several are settled together.
+            // `resolve` handles minorities and majorities before they get here.
             TargetChoice::Any { order }
             | TargetChoice::Minority(Several { order, .. })
             | TargetChoice::Majority(Several { order, .. }) => first_fit(order, unfit),
@@ -81,7 +82,7 @@ impl TargetChoice {
         }
     }
 
-    /// What must be known before the choice can be settled.
+    /// Returns the roles that the harness must query before the choice can be resolved.
     pub(crate) fn asks(&self) -> Asks {
         match self {
             TargetChoice::Leader | TargetChoice::Follower { .. } => Asks::LEADER,
@@ -94,12 +95,12 @@ impl TargetChoice {
         }
     }
 
-    /// The key whose servers are hit, if that is how the node is chosen.
+    /// Returns the selected key and its nodes if the target is a key's coordinator.
     pub(crate) fn key(&self, roles: &Roles) -> Option<KeyRoles> {
         self.asks().key_pick.and_then(|_| roles.key.clone())
     }
 
-    /// Of so many members, how many are hit at once.
+    /// Returns the number of nodes targeted at once in a cluster of `n_members`.
     #[must_use]
     pub fn n_hit(&self, n_members: usize) -> usize {
         match self {
@@ -109,7 +110,7 @@ impl TargetChoice {
         }
     }
 
-    /// Its word, if it hits several nodes at once.
+    /// Returns "minority" or "majority" for a choice that targets a group of nodes.
     pub(crate) fn several(&self) -> Option<&'static str> {
         match self {
             TargetChoice::Minority(_) => Some("minority"),
@@ -118,7 +119,7 @@ impl TargetChoice {
         }
     }
 
-    /// The order of the nodes among which it chooses, if it has one.
+    /// Returns the order in which nodes are considered, if the choice has one.
     pub(crate) fn order(&self) -> Option<&[String]> {
         match self {
             TargetChoice::Any { order }
@@ -134,7 +135,7 @@ impl TargetChoice {
         }
     }
 
-    /// The same, to be drawn where it was left out.
+    /// Returns the node order mutably, so that an omitted order can be generated.
     pub(crate) fn order_mut(&mut self) -> Option<&mut Vec<String>> {
         match self {
             TargetChoice::Any { order }
@@ -150,7 +151,7 @@ impl TargetChoice {
         }
     }
 
-    /// Every node the choice names.
+    /// Returns every node that the choice mentions.
     pub(crate) fn names(&self) -> &[String] {
         match self {
             TargetChoice::Node(node) => std::slice::from_ref(node),
@@ -159,7 +160,7 @@ impl TargetChoice {
     }
 }
 
-/// As many as leave a majority.
+/// Returns the largest number of members that can fail and leave a majority.
 fn minority_of(n_members: usize) -> usize {
     n_members.saturating_sub(majority_of(n_members))
 }
@@ -176,7 +177,7 @@ impl Several {
         }
     }
 
-    /// The first `n` of the order that are members and can be hit.
+    /// Returns the first `n` eligible members in the order, honouring the `leader` setting.
     fn settle(
         &self,
         n: usize,
@@ -213,13 +214,13 @@ impl Several {
     }
 }
 
-/// The order that was drawn, and who joined since behind it.
+/// Returns `order`, followed by the nodes that joined after it was generated.
 pub(crate) fn with_newcomers(order: &[String], nodes: &[String]) -> Vec<String> {
     let newcomers = nodes.iter().filter(|node| !order.contains(node));
     order.iter().chain(newcomers).cloned().collect()
 }
 
-/// All of these, who were struck before.
+/// Returns `nodes` if every one of them can be targeted.
 fn again(
     nodes: &[String],
     unfit: impl Fn(&str) -> Option<&'static str>,
@@ -255,12 +256,13 @@ pub(crate) fn no_key() -> Skipped {
     )
 }
 
-/// Why a node cannot be killed or cut off: it does not run anyway.
+/// Returns an exclusion rule for kills and isolation: the node is already down.
 pub(crate) fn unless_down(now: &State) -> impl Fn(&str) -> Option<&'static str> {
     |node| now.down.contains(node).then_some("already down")
 }
 
-/// Why a node is not taken out of the members: who joined by a fault leaves with it.
+/// Returns an exclusion rule for member removal: a spare node leaves only when the fault that added
+/// it is healed.
 pub(crate) fn unless_spare(now: &State) -> impl Fn(&str) -> Option<&'static str> {
     |node| {
         now.joined
@@ -269,12 +271,13 @@ pub(crate) fn unless_spare(now: &State) -> impl Fn(&str) -> Option<&'static str>
     }
 }
 
-/// Why a node cannot be paused.
+/// Returns an exclusion rule for pauses: the node is already down or paused.
 pub(crate) fn unless_down_or_paused(now: &State) -> impl Fn(&str) -> Option<&'static str> {
     |node| unless_down(now)(node).or_else(|| now.paused.contains(node).then_some("already paused"))
 }
 
-/// Refuses a choice among no nodes, or among nodes that do not exist or stand there twice.
+/// Checks that a target choice lists at least one node, and no unknown or duplicate nodes. A
+/// minority or majority must list every node and be non-empty.
 pub(crate) fn check_choice(target: &TargetChoice, nodes: &[String]) -> Result<(), String> {
     if target.order().is_some_and(<[String]>::is_empty) {
         return Err("`order` is empty, so no node can be targeted".into());
@@ -290,7 +293,7 @@ pub(crate) fn check_choice(target: &TargetChoice, nodes: &[String]) -> Result<()
     check_all(target.names(), nodes)
 }
 
-/// Refuses names of nodes that do not exist or stand there twice.
+/// Checks that `names` contains no unknown or duplicate nodes.
 pub(crate) fn check_names(names: &[String], nodes: &[String]) -> Result<(), String> {
     if let Some(stranger) = names.iter().find(|name| !nodes.contains(name)) {
         return Err(format!("unknown node `{stranger}`; the nodes are {}", nodes.join(", ")));
@@ -302,7 +305,7 @@ pub(crate) fn check_names(names: &[String], nodes: &[String]) -> Result<(), Stri
     Ok(())
 }
 
-/// Refuses an order, of nodes that there are, which leaves some out.
+/// Checks that `order` lists every node, assuming that its names are valid and distinct.
 pub(crate) fn check_all(order: &[String], nodes: &[String]) -> Result<(), String> {
     match order.len() == nodes.len() {
         true => Ok(()),

@@ -1,11 +1,10 @@
-//! Nodes that were not there at first: they join a cluster that serves, by its own mechanism, and
-//! leave it again.
+//! Defines the faults that add spare nodes to a running cluster, through the system's own
+//! membership protocol, and remove them again.
 //!
-//! Spare nodes are part of the ground that faults happen on; which of them a fault takes is settled
-//! when it is due, who never ran before who did. Main decision: a member is replaced in one
-//! request, where the system has such a one, after it was killed. Elsewhere the newcomer is asked
-//! in first, and the dead member out first where that is refused, as operators who follow a manual
-//! do.
+//! Spare nodes are chosen when the fault is due, preferring those that never ran. To replace a
+//! member, it is killed and then swapped in a single request if the system supports that. Otherwise
+//! the spare is added first, or, if that is refused, the dead member is removed first, as an
+//! operator would do.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +25,7 @@ pub(super) const GROW: FaultInfo = FaultInfo {
     needs: &[Capability::Grow],
     nodes_min: 1,
     mechanism: Mechanism::System,
-    // From one node to two: a cluster of three gets an even number of members by turns.
+    // Add one or two nodes, so that a cluster of three sometimes has an even number of members.
     draw: |dice| Fault::Grow(Grow { by: dice.between(1, 3).min(2) }),
 };
 
@@ -98,7 +97,7 @@ impl Family for Replace {
     }
 
     fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        // As of `membership`: one member at a time.
+        // As for `membership`, only one member is removed at a time.
         if let Some(out) = scene.now.removed.first() {
             return Err(Skipped(format!(
                 "another fault has removed {out}, and only one fault at a time may replace members"

@@ -1,8 +1,9 @@
-//! A limit on the file descriptors of a running node: prlimit(2) on each of its processes.
+//! Limits the file descriptors of a running node by calling prlimit(2) on each of its processes.
 //!
-//! `RLIMIT_NOFILE` bounds the numbers of descriptors, not how many are open. So the limit is the
-//! number below which just so many are free, per process; what is open stays open. Only the soft
-//! limit is lowered, as the hard one could not be raised again.
+//! `RLIMIT_NOFILE` bounds descriptor numbers, not the count of open descriptors. Each process
+//! therefore gets the limit below which exactly the requested count of numbers is free; open
+//! descriptors stay open. Only the soft limit is lowered, because the hard limit could not be
+//! raised again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -13,31 +14,33 @@ use serde::{Deserialize, Serialize};
 use crate::process_table::processes_of;
 use crate::{Error, Result};
 
-/// The limits of a node's processes before they were lowered, to be given back.
+/// Lowers the descriptor limits of a node's processes and keeps the original limits for the heal.
 #[derive(Debug, Default)]
 pub struct Descriptors {
     before: BTreeMap<u32, Option<u64>>,
 }
 
-/// What was done to a node's limits, and what `/proc` then showed.
+/// The descriptor limits of a node's processes, as read from `/proc` after a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DescriptorLimits {
-    /// Whether every process has the limit that was set, with at most so many free descriptors
-    /// below it, and there is a process.
+    /// Whether at least one process exists and each has the requested limit, with at most `spare`
+    /// free descriptors below it.
     pub ok: bool,
-    /// What each may still open; none: the limits were given back.
+    /// Number of descriptors that each process may still open, or `None` if the limits were
+    /// restored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spare: Option<u32>,
-    /// The soft limit of each process, by the number that we see.
+    /// The soft limit of each process, by PID in the caller's namespace.
     pub soft: BTreeMap<u32, u64>,
 }
 
 impl Descriptors {
-    /// Lets every process of the node open `spare` descriptors more, or as many as before.
+    /// Limits each process of the node to `spare` more descriptors, or restores the original limits
+    /// if `spare` is `None`.
     ///
     /// # Errors
-    /// If the kernel refuses for another reason than that a process has ended.
+    /// If `prlimit` fails, unless the process has exited.
     pub fn limit(&mut self, init_pid: u32, spare: Option<u32>) -> Result<DescriptorLimits> {
         let mut soft = BTreeMap::new();
         let mut ok = true;
@@ -45,7 +48,7 @@ impl Descriptors {
             let Some(open) = open_descriptors(pid) else { continue };
             let Some(wanted) = self.wanted(pid, &open, spare) else { continue };
             if !set(pid, wanted)? {
-                continue; // it ended
+                continue; // the process has exited
             }
             let Some(shown) = shown_limit(pid) else { continue };
             let free =
@@ -60,8 +63,8 @@ impl Descriptors {
         Ok(DescriptorLimits { ok: ok && !soft.is_empty(), spare, soft })
     }
 
-    /// The soft limit that a process is to get; `None` if it has ended. One that was never lowered,
-    /// having been started by one that was, gets what its siblings get.
+    /// Returns the soft limit to set for a process, or `None` if it has exited. On a heal, a
+    /// process that inherited a lowered limit gets the original limit of another process.
     fn wanted(
         &mut self,
         pid: u32,
@@ -81,19 +84,19 @@ impl Descriptors {
     }
 }
 
-/// The number below which just `spare` are free.
+/// Returns the limit below which exactly `spare` descriptor numbers are free.
 fn limit_with_spare(open: &BTreeSet<u64>, spare: u32) -> u64 {
     let mut free = (0..).filter(|number| !open.contains(number));
     free.nth(spare as usize).expect("there are more numbers than descriptors")
 }
 
-/// `None` if it has ended.
+/// Returns the open descriptor numbers of a process, or `None` if it has exited.
 fn open_descriptors(pid: u32) -> Option<BTreeSet<u64>> {
     let entries = fs::read_dir(format!("/proc/{pid}/fd")).ok()?;
     Some(entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect())
 }
 
-/// Sets the soft limit; `false` if the process has ended.
+/// Sets the soft `RLIMIT_NOFILE` of a process; returns `false` if it has exited.
 fn set(pid: u32, soft: Option<u64>) -> Result<bool> {
     let (Some(process), Some(Rlimit { maximum, .. })) =
         (i32::try_from(pid).ok().and_then(Pid::from_raw), limits_of(pid))
@@ -109,17 +112,17 @@ fn set(pid: u32, soft: Option<u64>) -> Result<bool> {
     }
 }
 
-/// The soft limit that `/proc` shows; the largest number if there is none.
+/// Reads the soft descriptor limit from `/proc`; `u64::MAX` means unlimited.
 fn shown_limit(pid: u32) -> Option<u64> {
     limits_of(pid).map(|limits| limits.current.unwrap_or(u64::MAX))
 }
 
-/// `None` if it has ended.
+/// Reads the descriptor limits of a process, or returns `None` if it has exited.
 fn limits_of(pid: u32) -> Option<Rlimit> {
     parse_limits(&fs::read_to_string(format!("/proc/{pid}/limits")).ok()?)
 }
 
-/// The line `Max open files` of `/proc/PID/limits`: soft, hard; no limit is `unlimited`.
+/// Parses the soft and hard limit from the `Max open files` line of `/proc/PID/limits`.
 fn parse_limits(text: &str) -> Option<Rlimit> {
     let line = text.lines().find_map(|line| line.strip_prefix("Max open files"))?;
     let mut words = line.split_whitespace();

@@ -1,9 +1,8 @@
-//! The groups of a run on the host: made before the sandbox, as `/sys` is read-only inside, and
-//! removed after it.
+//! Creates and removes the cgroups of a run. This happens on the host, before and after the
+//! sandbox, because `/sys` is read-only inside it.
 //!
-//! A group is called `squall-RUN.PID` after the process that keeps it. Whoever makes groups removes
-//! those whose keeper is dead first, so that nothing outlives a second run, however the first one
-//! died.
+//! A cgroup is named `squall-RUN.PID` after the process that owns it. Each run first removes the
+//! cgroups whose owner has died, so the leftovers of a crash last only until the next run.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,62 +15,62 @@ use serde::{Deserialize, Serialize};
 use super::place::{Place, places};
 use crate::{Error, Result};
 
-/// What every group of ours begins with.
+/// Name prefix of all cgroups that Squall creates.
 const PREFIX: &str = "squall-";
 
-/// First pause before a group that is still in use is tried again; it doubles.
+/// Initial backoff before retrying the removal of a busy cgroup; it doubles on each retry.
 const RETRY_MIN: Duration = Duration::from_millis(1);
 const RETRY_MAX: Duration = Duration::from_millis(50);
 
-/// How long leftovers of one dead keeper may hold up whoever makes groups: the kernel lets go of
-/// its last process in milliseconds.
+/// Time allowed for removing the cgroups of one dead owner. The kernel releases a cgroup within
+/// milliseconds of its last process exiting.
 const LEFTOVER_BOUND: Duration = Duration::from_millis(100);
 
-/// What a group can limit, by the kernel's name.
+/// A cgroup controller that Squall uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Controller {
-    /// Processor time.
+    /// The `cpu` controller, which limits CPU time.
     Cpu,
-    /// Memory.
+    /// The `memory` controller.
     Memory,
 }
 
-/// The version of a hierarchy.
+/// The version of a cgroup hierarchy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Version {
-    /// A hierarchy per controller.
+    /// Version 1, with a separate hierarchy per controller.
     V1,
-    /// One for all.
+    /// Version 2, with a unified hierarchy.
     V2,
 }
 
-/// The folder of a run's group.
+/// The directory of a cgroup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Folder {
-    /// Of the hierarchy it stands in.
+    /// Version of the hierarchy that contains the cgroup.
     pub version: Version,
-    /// Where.
+    /// Absolute path of the directory.
     pub path: PathBuf,
 }
 
-/// The groups of a run, by what they limit, and why others could not be had.
+/// The cgroups of a run, by controller.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Groups {
-    /// Those that were made.
+    /// The cgroup of each available controller.
     pub folders: BTreeMap<Controller, Folder>,
-    /// What the machine refused, and why.
+    /// The reason why each remaining controller is unavailable.
     pub refused: BTreeMap<Controller, String>,
 }
 
 impl Controller {
-    /// Every one of them.
+    /// All supported controllers.
     pub const ALL: [Controller; 2] = [Controller::Cpu, Controller::Memory];
 
-    /// The kernel's name.
+    /// Returns the controller's name in the cgroup file system.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -82,11 +81,11 @@ impl Controller {
 }
 
 impl Groups {
-    /// Makes the groups of a run that is kept by this process, for as many controllers as the
-    /// machine allows; what dead keepers left is removed first.
+    /// Creates the run's cgroups, owned by this process, for every available controller. Cgroups of
+    /// dead owners are removed first.
     ///
     /// # Errors
-    /// Only if `/proc` does not tell where groups are.
+    /// Only if the cgroup hierarchies cannot be read from `/proc`.
     pub fn create(run: &str) -> Result<Groups> {
         let (v1, v2) = (places(false)?, places(true)?);
         remove_leftovers(&v1, &v2);
@@ -101,19 +100,19 @@ impl Groups {
         Ok(groups)
     }
 
-    /// Removes the groups that dead keepers left, and tells which.
+    /// Removes the cgroups of dead owners and returns their paths.
     ///
     /// # Errors
-    /// Only if `/proc` does not tell where groups are.
+    /// Only if the cgroup hierarchies cannot be read from `/proc`.
     pub fn remove_leftovers() -> Result<Vec<PathBuf>> {
         Ok(remove_leftovers(&places(false)?, &places(true)?))
     }
 
-    /// Removes the groups and those of the nodes below; what is still in use is tried again until
-    /// `bound`.
+    /// Removes the run's cgroups and the nodes' cgroups below them, retrying busy ones until
+    /// `timeout`.
     ///
     /// # Errors
-    /// Names the group that is still there.
+    /// If a cgroup cannot be removed; the error names it.
     pub fn remove(&self, bound: Duration) -> Result<()> {
         let deadline = Instant::now() + bound;
         let paths = self.folders.values().map(|folder| &folder.path);
@@ -134,7 +133,7 @@ fn create(
         return Ok(Folder { version: Version::V1, path });
     }
     let mut why = format!("no cgroup hierarchy has the `{}` controller", controller.name());
-    // The root of a hierarchy may hold processes and groups, any other group one of both.
+    // In v2, only the root cgroup may contain both processes and child cgroups with controllers.
     for parent in v2.iter().flat_map(|place| [&place.folder, &place.root]) {
         match create_v2(controller, parent, name) {
             Ok(path) => {
@@ -154,7 +153,7 @@ fn create_v2(controller: Controller, parent: &Path, name: &str) -> Result<PathBu
     enable(controller, parent)?;
     let path = parent.join(name);
     make(&path)?;
-    // For the nodes' groups below.
+    // Enable the controller for the nodes' child cgroups.
     enable(controller, &path).inspect_err(|_| drop(fs::remove_dir(&path)))?;
     Ok(path)
 }
@@ -188,27 +187,27 @@ fn remove_of_the_dead(parent: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(parent).into_iter().flatten().flatten();
     let dead =
         entries.filter(|entry| entry.file_name().to_str().and_then(keeper).is_some_and(is_dead));
-    // A group that is in use after all refuses.
+    // Removal fails harmlessly if the cgroup is still in use.
     dead.map(|entry| entry.path())
         .filter(|path| remove_tree(path, Instant::now() + LEFTOVER_BOUND).is_ok())
         .collect()
 }
 
-/// The process that keeps a group of this name, if it is one of a run.
+/// Parses the owner's PID from the name of a run's cgroup; `None` for other names.
 fn keeper(name: &str) -> Option<u32> {
     name.strip_prefix(PREFIX)?.rsplit_once('.')?.1.parse().ok()
 }
 
-/// One that nobody has reaped is dead as well.
+/// Returns whether the process has exited; a zombie counts as dead.
 fn is_dead(pid: u32) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"));
-    // The name may hold anything, so the last parenthesis ends it (proc(5)).
+    // The command name may contain any character, so it ends at the last parenthesis (proc(5)).
     stat.map_or(true, |stat| {
         stat.rsplit_once(')').is_some_and(|(_, rest)| rest.trim_start().starts_with(['Z', 'X']))
     })
 }
 
-/// The nodes' groups, then their parent: a group with groups below cannot be removed.
+/// Removes a cgroup and its descendants, children first, as the kernel requires.
 fn remove_tree(path: &Path, deadline: Instant) -> Result<()> {
     for entry in fs::read_dir(path).into_iter().flatten().flatten() {
         if entry.path().is_dir() {
@@ -218,7 +217,7 @@ fn remove_tree(path: &Path, deadline: Instant) -> Result<()> {
     let mut pause = RETRY_MIN;
     loop {
         match fs::remove_dir(path) {
-            // The kernel lets go of a group a moment after its last process was reaped.
+            // A cgroup stays busy for a moment after its last process is reaped.
             Err(error)
                 if error.kind() == io::ErrorKind::ResourceBusy && Instant::now() < deadline =>
             {

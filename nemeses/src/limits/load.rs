@@ -1,9 +1,8 @@
-//! What runs in a node's group to show that a limit bites: one process that burns time, one that
-//! takes memory.
+//! Verifies cgroup limits with load processes: a CPU burner and a memory hog.
 //!
-//! Both are processes of ours, started by the caller with [`burn`] or [`hog`] as their whole work;
-//! they join the group themselves. They are the noisy neighbour that a limit is about, and the
-//! witness that it holds: a store that idles would never meet its quota.
+//! The caller starts each as a separate process that only runs [`burn`] or [`hog`] and joins the
+//! node's cgroup itself. They act as a noisy neighbour and also show that the limit holds, because
+//! an idle node would never reach its quota.
 
 use std::fs::{self, OpenOptions};
 use std::hint::black_box;
@@ -21,60 +20,58 @@ use crate::pidfd::Pidfd;
 use crate::process_table::processes_of;
 use crate::{Error, Result};
 
-/// One burn: three periods, so that one of them is whole wherever it begins.
+/// Duration of one CPU burn: three scheduler periods, so that it always covers a complete one.
 pub const BURN: Duration = Duration::from_millis(300);
 
-/// Taken and touched at a time.
+/// Size of each allocation of the memory hog.
 const CHUNK_BYTES: usize = 1 << 20;
-/// What a hog may take beyond the limit before it stops: a limit that does not hold must not cost
-/// the host its memory.
+/// How far beyond the limit the hog allocates. The cap protects the host if the limit is not
+/// enforced.
 const HOG_BEYOND_BYTES: u64 = 64 << 20;
-/// Between two looks at a hog and its victim.
+/// Interval for polling the hog and the node.
 const LOOK: Duration = Duration::from_millis(20);
-/// The kernel kills first who has most of this (proc(5), `oom_score_adj`); to raise it needs no
-/// right.
+/// The `oom_score_adj` (proc(5)) that makes the OOM killer choose a process first. Raising the
+/// score needs no privilege.
 const FIRST_TO_GO: &str = "1000";
-/// What a process has that nobody prefers.
+/// The neutral `oom_score_adj`.
 const LAST_TO_GO: &str = "0";
 
-/// What a burner in the group showed of the limit on time.
+/// The result of verifying a CPU limit with a burner process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Burnt {
-    /// With a limit: whether the kernel enforced it and the burner stayed within it. Without: whether
-    /// no quota was enforced.
+    /// With a limit, whether the kernel enforced it on the burner. Without one, whether no quota
+    /// was enforced.
     pub ok: bool,
-    /// The limit, in percent of one processor.
+    /// The limit in percent of one CPU, or `None` after a heal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub percent: Option<u32>,
-    /// Periods in which the group was throttled meanwhile.
+    /// Number of scheduler periods in which the cgroup was throttled during the burn.
     pub throttled: u64,
-    /// Processor time that the burner got.
+    /// CPU time that the burner received, in microseconds.
     pub cpu_us: u64,
-    /// From its start to its end.
+    /// Wall-clock duration of the burner, in microseconds.
     pub wall_us: u64,
 }
 
-/// What a hog in the group brought about.
+/// The result of exhausting a node's memory with a hog process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Exhausted {
-    /// Whether the kernel killed for want of memory, and the node was seen to be dead within the
-    /// bound.
+    /// Whether the OOM killer ran and the node died before the timeout.
     pub ok: bool,
-    /// The limit that was set.
+    /// The memory limit that was set.
     pub limit_bytes: u64,
-    /// Processes of the group that the kernel killed meanwhile.
+    /// Number of processes in the cgroup that the OOM killer killed during the probe.
     pub oom_kills: u64,
-    /// From the limit to the end.
+    /// Time from setting the limit to the end of the probe, in microseconds.
     pub duration_us: u64,
 }
 
-/// Joins a group and burns for so long: the work of a burner. Returns the processor time that it
-/// got.
+/// Runs the CPU burner: joins the cgroups, spins for `duration` and returns the CPU time received.
 ///
 /// # Errors
-/// If the group cannot be joined.
+/// If a cgroup cannot be joined.
 pub fn burn(doors: &[PathBuf], wall: Duration) -> Result<Duration> {
     join(doors)?;
     let (began, mut number) = (Instant::now(), 0_u64);
@@ -87,17 +84,18 @@ pub fn burn(doors: &[PathBuf], wall: Duration) -> Result<Duration> {
     Ok(Duration::new(used.tv_sec.unsigned_abs(), used.tv_nsec.try_into().unwrap_or(0)))
 }
 
-/// Joins a group, takes so much memory and keeps it until it is killed: the work of a hog.
+/// Runs the memory hog: joins the cgroups, allocates `bytes` and blocks until it is killed.
 ///
 /// # Errors
-/// If the group cannot be joined.
+/// If a cgroup cannot be joined.
 pub fn hog(doors: &[PathBuf], bytes: u64) -> Result<()> {
-    // A shell, a service or a pod may hand down a score as high as the node's; then the larger of the
-    // two would go first. To lower it needs a right that root has; without it nothing is lost.
+    // The hog may inherit a score as high as the node's from a shell, service or pod, and the
+    // larger process would then be killed first. Lowering the score needs privilege; a failure is
+    // harmless.
     let _ = fs::write("/proc/self/oom_score_adj", LAST_TO_GO);
     join(doors)?;
     let n_chunks = usize::try_from(bytes).unwrap_or(usize::MAX).div_ceil(CHUNK_BYTES);
-    // Not zeros: those the kernel would not have to keep.
+    // Fill with a non-zero byte, because the kernel need not allocate zero pages.
     let taken: Vec<Vec<u8>> = (0..n_chunks).map(|_| vec![0xa5; CHUNK_BYTES]).collect();
     black_box(&taken);
     loop {
@@ -114,12 +112,12 @@ fn join(doors: &[PathBuf]) -> Result<()> {
     Ok(())
 }
 
-/// Proves a limit on time, or that there is none. `burner` starts a process that does [`burn`] for
-/// [`BURN`] and prints the microseconds it got; it is started again until the limit shows, at most
-/// for `bound`.
+/// Verifies a CPU limit, or its absence. `burner` builds a command that runs [`burn`] for
+/// [`BURN_DURATION`] and prints its CPU time in microseconds. It is rerun until the result matches
+/// or `timeout` expires.
 ///
 /// # Errors
-/// If the burner cannot be started or says nothing, or the kernel does not tell of the group.
+/// If the burner cannot be started or prints no number, or the cgroup's statistics cannot be read.
 pub fn prove_cpu(
     group: &NodeGroup,
     percent: Option<u32>,
@@ -160,12 +158,13 @@ pub fn prove_cpu(
     }
 }
 
-/// Limits a node's memory to what it uses and `spare_kib` more, and has a hog take that: the kernel
-/// then kills the node. `hog` starts a process that does [`hog`] for so many bytes; it does not
-/// outlive this call.
+/// Gets a node OOM-killed: limits its memory to the current usage plus `spare_kib`, then runs a hog
+/// in its cgroup. `hog` builds a command that runs [`hog`] for the given number of bytes; that
+/// process does not outlive this call.
 ///
 /// # Errors
-/// If the limit cannot be set, a hog cannot be started, or the kernel does not tell of the group.
+/// If the limit cannot be set, the hog cannot be started, or the cgroup's statistics cannot be
+/// read.
 pub fn exhaust(
     group: &NodeGroup,
     spare_kib: u32,
@@ -183,10 +182,10 @@ pub fn exhaust(
             .stdout(Stdio::null())
             .spawn()
             .map_err(Error::system("start the memory load process"))?;
-        // The hog itself may be the one that is killed; then the next one goes on.
+        // If the OOM killer kills the hog instead, the outer loop starts another.
         while !dead && !limit.is_over() && matches!(running.try_wait(), Ok(None)) {
             for pid in processes_of(init_pid)? {
-                // It may have ended this moment.
+                // Ignore errors: the process may have just exited.
                 let _ = fs::write(format!("/proc/{pid}/oom_score_adj"), FIRST_TO_GO);
             }
             dead = match Pidfd::open(init_pid)? {
@@ -194,7 +193,7 @@ pub fn exhaust(
                 None => true,
             };
         }
-        // It may be dead already.
+        // Ignore errors: the hog may already be dead.
         let _ = running.kill();
         running.wait().map_err(Error::system("wait for the memory load process"))?;
     }

@@ -1,19 +1,19 @@
-//! What a node may use: processor time, memory, file descriptors.
+//! Limits a node's CPU time, memory and file descriptors.
 //!
-//! Time and memory are limited by control groups, both versions (cgroups(7)): one group per run,
-//! made on the host by whoever starts it ([`Groups::create`]), one below it per node
-//! ([`NodeGroup`]). Descriptors are limited by prlimit(2) on the node's processes, which needs
-//! nothing.
+//! CPU and memory limits use cgroups v1 or v2 (cgroups(7)). The process that starts a run creates
+//! one cgroup for it on the host ([`RunCgroups::create`]), with one child per node
+//! ([`NodeCgroup`]). Descriptor limits use prlimit(2) on the node's processes, which needs no
+//! privilege.
 //!
-//! **No limit is believed.** A limit on time is proved by a process of ours that burns in the
-//! node's group and is throttled, and after the heal is not; one on memory by the kernel's own
-//! count of what it killed; one on descriptors by what `/proc` shows of each process.
+//! Every limit is verified: a CPU limit by a busy probe process in the node's cgroup, which must be
+//! throttled until the heal; a memory limit by the kernel's OOM kill count; a descriptor limit by
+//! reading `/proc`.
 //!
-//! - [`groups`]: the folders of a run's groups, made and removed
-//! - [`mod@place`]: where on this machine groups of ours can stand
-//! - [`node`]: the limits of one node's group
-//! - [`load`]: what runs in a group to show that a limit bites
-//! - [`descriptors`]: file descriptors
+//! - [`groups`]: creates and removes a run's cgroup directories
+//! - [`mod@location`]: finds where cgroups can be created on this host
+//! - [`node`]: sets the limits of one node's cgroup
+//! - [`load`]: probe processes that show that a limit takes effect
+//! - [`descriptors`]: file descriptor limits
 
 pub mod descriptors;
 pub mod groups;
@@ -28,27 +28,27 @@ use serde::{Deserialize, Serialize};
 
 use crate::compose::Compose;
 
-/// What a node may use; by default all there is.
+/// The resource limits of a node; the default is unlimited.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limits {
-    /// Processor time, in percent of one processor.
+    /// CPU time, in percent of one CPU.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpu_percent: Option<u32>,
-    /// Memory beyond what it uses at the injection, in KiB.
+    /// Memory allowed beyond the node's usage at injection time, in KiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spare_memory_kib: Option<u32>,
-    /// Descriptors that each of its processes may still open.
+    /// Number of additional descriptors that each of the node's processes may open.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spare_descriptors: Option<u32>,
 }
 
-/// The limits of a node, before and after.
+/// A node's resource limits before and after a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Relimited {
-    /// Those in force.
+    /// The limits before the change.
     pub before: Limits,
-    /// Those to be.
+    /// The limits after the change.
     pub now: Limits,
 }
 

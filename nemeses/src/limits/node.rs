@@ -1,4 +1,4 @@
-//! One node's group: its limits, and what the kernel counts in it.
+//! Sets the limits of one node's cgroups and reads their counters, for cgroups v1 and v2.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,21 +7,21 @@ use std::path::{Path, PathBuf};
 use super::groups::{Controller, Folder, Groups, Version};
 use crate::{Error, Result};
 
-/// The kernel's own default, 100 ms: a quota is counted within each
+/// The period over which the CPU quota is enforced: the kernel's default of 100 ms
 /// (Documentation/scheduler/sched-bwc.rst).
 const PERIOD_US: u32 = 100_000;
 
-/// A node's groups, one per controller.
+/// A node's cgroups, one per controller.
 #[derive(Clone, Debug)]
 pub struct NodeGroup {
     folders: BTreeMap<Controller, Folder>,
 }
 
 impl NodeGroup {
-    /// Makes the group of a node below those of the run, where they are seen at the same paths.
+    /// Creates a node's cgroups below the run's cgroups, which must be visible at their host paths.
     ///
     /// # Errors
-    /// If a folder cannot be made.
+    /// If a directory cannot be created.
     pub fn create(groups: &Groups, node: &str) -> Result<NodeGroup> {
         let mut folders = BTreeMap::new();
         for (controller, folder) in &groups.folders {
@@ -34,22 +34,22 @@ impl NodeGroup {
         Ok(NodeGroup { folders })
     }
 
-    /// The files that a process writes `0` into to join.
+    /// Returns the `cgroup.procs` files; a process joins the cgroups by writing `0` to each.
     #[must_use]
     pub fn doors(&self) -> Vec<PathBuf> {
         self.folders.values().map(|folder| folder.path.join("cgroup.procs")).collect()
     }
 
-    /// The version of the hierarchy that a controller is of, if it is to be had.
+    /// Returns the cgroup version of `controller`, or `None` if it is unavailable.
     #[must_use]
     pub fn version(&self, controller: Controller) -> Option<Version> {
         self.folders.get(&controller).map(|folder| folder.version)
     }
 
-    /// Limits processor time to so many percent of one processor, or no more.
+    /// Limits CPU time to `percent` of one CPU; `None` removes the limit.
     ///
     /// # Errors
-    /// If the controller is not to be had, or the kernel refuses.
+    /// If the controller is unavailable, or the kernel rejects the value.
     pub fn limit_cpu(&self, percent: Option<u32>) -> Result<()> {
         let folder = self.folder(Controller::Cpu)?;
         let quota_us = percent.map(|percent| percent.saturating_mul(PERIOD_US / 100).max(1_000));
@@ -66,33 +66,34 @@ impl NodeGroup {
         }
     }
 
-    /// How many periods ended with the group throttled.
+    /// Returns the number of scheduler periods in which the cgroup was throttled.
     ///
     /// # Errors
-    /// If the kernel does not tell.
+    /// If `cpu.stat` cannot be read or lacks the counter.
     pub fn times_throttled(&self) -> Result<u64> {
         let folder = self.folder(Controller::Cpu)?;
         column(&folder.path, "cpu.stat", "nr_throttled")
     }
 
-    /// How many periods the kernel has enforced a quota in. The count grows whenever a group with a
-    /// quota is active, however little CPU time it gets.
+    /// Returns the number of periods in which the kernel enforced a quota. The count grows whenever
+    /// a cgroup with a quota is active, however little CPU time it gets.
     pub(super) fn enforced_periods(&self) -> Result<u64> {
         let folder = self.folder(Controller::Cpu)?;
         column(&folder.path, "cpu.stat", "nr_periods")
     }
 
-    /// Limits memory to what is used now and so much more, or no more. Returns the limit, in bytes.
+    /// Limits memory to the current usage plus `spare_kib` and returns the limit in bytes; `None`
+    /// removes the limit.
     ///
     /// # Errors
-    /// If the controller is not to be had, or the kernel refuses.
+    /// If the controller is unavailable, or the kernel rejects the value.
     pub fn limit_memory(&self, spare_kib: Option<u32>) -> Result<Option<u64>> {
         let folder = self.folder(Controller::Memory)?;
         let Some(spare_kib) = spare_kib else {
             match folder.version {
                 Version::V1 => {
-                    // Memory and swap together first: their limit is never below that of memory
-                    // alone.
+                    // Lift the memory+swap limit first, because it may never be below the memory
+                    // limit.
                     write_if_there(&folder.path, "memory.memsw.limit_in_bytes", -1)?;
                     write(&folder.path, "memory.limit_in_bytes", -1)?;
                 }
@@ -121,10 +122,10 @@ impl NodeGroup {
         Ok(Some(limit))
     }
 
-    /// How many processes of the group the kernel killed for want of memory.
+    /// Returns the number of processes in the cgroup that the OOM killer has killed.
     ///
     /// # Errors
-    /// If the kernel does not tell.
+    /// If the kernel's counter cannot be read.
     pub fn times_out_of_memory(&self) -> Result<u64> {
         let folder = self.folder(Controller::Memory)?;
         let file = match folder.version {
@@ -150,7 +151,7 @@ fn write(group: &Path, file: &str, value: impl ToString) -> Result<()> {
     fs::write(&path, &value).map_err(Error::system(format!("write {value} to {}", path.display())))
 }
 
-/// For what only a kernel with accounting of swap has.
+/// Writes a control file if it exists; the swap files exist only with swap accounting.
 fn write_if_there(group: &Path, file: &str, value: impl ToString) -> Result<()> {
     if group.join(file).exists() { write(group, file, value) } else { Ok(()) }
 }
@@ -172,7 +173,7 @@ fn number(group: &Path, file: &str) -> Result<u64> {
     })
 }
 
-/// The figure of a name in a file of lines `name figure`.
+/// Reads the counter `name` from a control file with lines of the form `name value`.
 fn column(group: &Path, file: &str, name: &str) -> Result<u64> {
     let text = read(group, file)?;
     let found = text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
@@ -184,7 +185,7 @@ fn column(group: &Path, file: &str, name: &str) -> Result<u64> {
 mod tests {
     use super::*;
 
-    /// A node's group in a folder that is none of the kernel's.
+    /// Returns a node cgroup faked in a temporary directory with the given files.
     fn group(version: Version, files: &[(&str, &str)]) -> (tempfile::TempDir, NodeGroup) {
         let root = tempfile::tempdir().unwrap();
         let path = root.path().to_owned();

@@ -1,33 +1,34 @@
-//! Where groups of our own can stand: below our own group in every mounted hierarchy, and at the
-//! root of a version 2 one.
+//! Finds where new cgroups can be created: below this process's cgroup in each mounted hierarchy,
+//! and at the root of a v2 hierarchy.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::{Error, Result};
 
-/// The place in one hierarchy where groups of our own would stand.
+/// A mounted cgroup hierarchy and this process's cgroup in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Place {
-    /// The controllers of the hierarchy, separated by commas (version 1), or nothing (version 2).
+    /// The hierarchy's controllers, separated by commas (v1), or empty (v2).
     pub controllers: String,
-    /// Our own group.
+    /// Directory of this process's cgroup.
     pub folder: PathBuf,
-    /// Where the hierarchy is mounted.
+    /// Mount point of the hierarchy.
     pub root: PathBuf,
 }
 
-/// Our own group in every mounted hierarchy of that version.
+/// Returns the mounted cgroup hierarchies of version 2 if `v2`, otherwise of version 1.
 ///
 /// # Errors
-/// If `/proc` does not tell.
+/// If `/proc/self/mountinfo` or `/proc/self/cgroup` cannot be read.
 pub fn places(v2: bool) -> Result<Vec<Place>> {
     let read = |path: &str| fs::read_to_string(path).map_err(Error::system(format!("read {path}")));
     Ok(parse_places(&read("/proc/self/mountinfo")?, &read("/proc/self/cgroup")?, v2))
 }
 
-/// Joins the mounts (`mountinfo`: `id parent dev root point options … - type source superoptions`,
-/// proc(5)) with our own paths (`cgroup`: `id:controllers:path`, cgroups(7)).
+/// Matches the cgroup mounts in `mountinfo` (`id parent dev root point options … - type source
+/// superoptions`, proc(5)) with this process's entries in `own_cgroups` (`id:controllers:path`,
+/// cgroups(7)).
 fn parse_places(mountinfo: &str, own: &str, v2: bool) -> Vec<Place> {
     let wanted = if v2 { "cgroup2" } else { "cgroup" };
     let mounts = mountinfo.lines().filter_map(|line| {
@@ -41,7 +42,7 @@ fn parse_places(mountinfo: &str, own: &str, v2: bool) -> Vec<Place> {
     mounts
         .filter_map(|(root, point, options)| {
             let (controllers, path) = own.lines().find_map(|line| own_path(line, options, v2))?;
-            // A container shows its own part of the tree as the root of the mount.
+            // In a container, the root of the mount is the container's subtree.
             let below =
                 path.strip_prefix(root.trim_end_matches('/')).unwrap_or("").trim_start_matches('/');
             Some(Place {
@@ -53,15 +54,15 @@ fn parse_places(mountinfo: &str, own: &str, v2: bool) -> Vec<Place> {
         .collect()
 }
 
-/// `line` of /proc/self/cgroup as (controllers, path), if it is the hierarchy whose super options
-/// these are.
+/// Parses a line of `/proc/self/cgroup` into (controllers, path), if it belongs to the hierarchy
+/// mounted with the superblock `options`.
 fn own_path<'a>(line: &'a str, options: &str, v2: bool) -> Option<(&'a str, &'a str)> {
     let mut parts = line.splitn(3, ':');
     let (controllers, path) = (parts.nth(1)?, parts.next()?);
     if v2 {
         return controllers.is_empty().then_some(("", path));
     }
-    // A hierarchy with a name and no controller (systemd's own) limits nothing.
+    // Skip named hierarchies, such as systemd's, which have no controller.
     let first = controllers
         .split(',')
         .next()

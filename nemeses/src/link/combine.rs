@@ -1,9 +1,8 @@
-//! What two faults in force on the same link come to: what a packet would meet that had to take two
-//! such links in a row.
+//! Combines two faults on the same link as if a packet crossed two such links in series.
 //!
-//! Delays add, independent chances combine, the narrower bottleneck and the smaller size count, and
-//! of two processes in time of which a link can have only one (bursts, gates) the worse one does.
-//! The rule does not care which fault came first.
+//! Delays add up, independent probabilities combine, and the lower rate and MTU apply. A link can
+//! have only one burst model and one gate of each kind, so the worse one applies. The operation is
+//! commutative.
 
 use super::quality::{Burst, Gate, Quality, Rate, Reorder, either_ppm};
 use crate::compose::Compose;
@@ -16,7 +15,7 @@ impl Compose for Quality {
 }
 
 impl Quality {
-    /// Both at once.
+    /// Returns the quality of a link that has the faults of both `self` and `other`.
     #[must_use]
     pub fn with(&self, other: &Quality) -> Quality {
         Quality {
@@ -43,7 +42,7 @@ impl Quality {
     }
 }
 
-/// The one with the greater badness, where both are there.
+/// Returns the value with the greater `severity`, or the only one present.
 fn worse<T: Copy, B: Ord>(one: Option<T>, other: Option<T>, badness: fn(T) -> B) -> Option<T> {
     match (one, other) {
         (Some(one), Some(other)) => Some(if badness(other) > badness(one) { other } else { one }),
@@ -55,7 +54,8 @@ fn least(one: Option<u16>, other: Option<u16>) -> Option<u16> {
     one.into_iter().chain(other).min()
 }
 
-/// All fields take part, so that two that are not the same never tie and the rule stays symmetric.
+/// Returns a sort key for gates. It includes all fields, so that different gates never tie and
+/// combining stays commutative.
 fn gate_badness(gate: Gate) -> (u64, u64, u64, u64) {
     (gate.closed_ppm(), gate.closed_us, u64::MAX - gate.open_us, u64::MAX - gate.first_us)
 }
@@ -64,8 +64,8 @@ fn burst_badness(burst: Burst) -> (u32, u32, u32, u32) {
     (burst.mean_loss_ppm(), burst.loss_ppm, burst.enter_ppm, burst.leave_ppm)
 }
 
-/// The narrower one decides the pace; a packet waits in front of it, so its queue counts. Of
-/// equals, the shorter queue.
+/// Returns the lower rate limit with its own queue, where packets wait. On a tie, the shorter queue
+/// wins.
 fn narrower(one: Option<Rate>, other: Option<Rate>) -> Option<Rate> {
     one.into_iter().chain(other).min_by_key(|rate| (rate.kbit_per_s, rate.queue_us))
 }

@@ -1,13 +1,13 @@
-//! What can be wrong with one directed link, as plain data; who does it is another matter
-//! ([`crate::switch`], [`crate::links`]).
+//! Describes the faults of one directed link as plain data. [`crate::switch`] and
+//! [`crate::link_control`] apply them.
 //!
-//! Everything is a whole number (microseconds, parts per million, kilobits per second), so that
-//! qualities are compared, stored and combined exactly.
+//! All values are integers (microseconds, parts per million, kbit/s), so that qualities compare,
+//! serialise and combine exactly.
 //!
-//! - [`Pair`]: which link
-//! - [`Quality`]: how good it is
-//! - `combine`: what two faults on the same link come to
-//! - `validate`: what makes no sense
+//! - [`DirectedLink`]: identifies a link
+//! - [`LinkQuality`]: the faults of a link
+//! - `combine`: merges two faults on the same link
+//! - `validate`: checks the ranges of the fields
 
 mod combine;
 mod pair;

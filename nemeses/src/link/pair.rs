@@ -1,4 +1,4 @@
-//! The name of a directed link: `n1>n2` carries what `n1` sends to `n2`.
+//! Defines the name of a directed link: `n1>n2` carries the packets from `n1` to `n2`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,7 +6,7 @@ use std::str::FromStr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The end of a link at which all clients are.
+/// The name of the link endpoint that represents all clients.
 pub const CLIENTS: &str = "clients";
 
 /// A directed link between two endpoints, each a node's name or [`CLIENTS`].
@@ -23,13 +23,13 @@ pub struct Pair {
 }
 
 impl Pair {
-    /// The link from one end to another.
+    /// Creates the link that carries packets from `from` to `to`.
     #[must_use]
     pub fn new(from: impl Into<String>, to: impl Into<String>) -> Pair {
         Pair { from: from.into(), to: to.into() }
     }
 
-    /// The link the other way.
+    /// Returns the link in the opposite direction.
     #[must_use]
     pub fn back(&self) -> Pair {
         Pair::new(self.to.clone(), self.from.clone())

@@ -1,16 +1,15 @@
-//! How good one directed link is. The default is a healthy link.
+//! Defines the quality of one directed link. The default is a healthy link.
 //!
-//! A packet meets the parts in this order: cut, closed gate, reset, too large, lost, rate, delay,
-//! stall, and last what happens to the one that arrives: twice, late, damaged. Chance is counted
-//! per packet as it would be on a wire: where it matters a segment of the kernel's large-send
-//! offload is cut into the packets it stands for.
+//! Faults apply to a packet in this order: cut, flap, reset, MTU, loss, rate limit, delay, stall,
+//! and finally duplication, reordering and corruption. Probabilities are per packet on the wire:
+//! where it matters, a segmentation offload (GSO) frame is first split into its packets.
 
 use std::collections::BTreeSet;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A share of everything, in parts per million.
+/// A probability of 1, in parts per million.
 pub const CERTAIN_PPM: u32 = 1_000_000;
 
 /// The faults of one directed link; none by default.
@@ -126,26 +125,26 @@ pub struct Gate {
 }
 
 impl Quality {
-    /// A link over which nothing passes.
+    /// Returns the quality of a link that drops all packets.
     #[must_use]
     pub fn cut() -> Quality {
         Quality { cut: true, ..Quality::default() }
     }
 
-    /// Whether nothing is wrong.
+    /// Returns whether the link has no fault.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
         *self == Quality::default()
     }
 
-    /// Whether nothing but a cut of everything is asked for, which every back end can do.
+    /// Returns whether the only fault is a complete cut, which every back end supports.
     #[must_use]
     pub fn is_plain_cut(&self) -> bool {
         *self == Quality::cut()
     }
 
-    /// Whether each packet of a wire has a fate of its own, so that those of a large-send offload
-    /// must be told apart.
+    /// Returns whether a fault applies to individual packets, so that segmentation offload frames
+    /// must be split.
     #[must_use]
     pub fn acts_on_single_packets(&self) -> bool {
         let Quality {
@@ -166,7 +165,8 @@ impl Quality {
             || [*loss_ppm, *duplicate_ppm, *corrupt_ppm, *corrupt_past_checksum_ppm] != [0; 4]
     }
 
-    /// The share of packets that do not arrive intact by chance alone, in parts per million.
+    /// Returns the mean fraction of packets lost to random loss, burst loss or detected corruption,
+    /// in parts per million.
     #[must_use]
     pub fn mean_loss_ppm(&self) -> u32 {
         let bursts = self.burst.map_or(0, |burst| burst.mean_loss_ppm());
@@ -175,7 +175,7 @@ impl Quality {
 }
 
 impl Burst {
-    /// Packets lost in the long run, in parts per million.
+    /// Returns the long-run fraction of packets lost, in parts per million.
     #[must_use]
     pub fn mean_loss_ppm(self) -> u32 {
         let (enter, leave) = (u64::from(self.enter_ppm), u64::from(self.leave_ppm));
@@ -186,7 +186,8 @@ impl Burst {
 }
 
 impl Gate {
-    /// When it opens next, if it is closed `since_us` after it was set up; `None` while it is open.
+    /// Returns when the gate next opens if it is closed at `since_us`, or `None` if it is open.
+    /// Both times count from the injection.
     #[must_use]
     pub fn opens_at_us(self, since_us: u64) -> Option<u64> {
         let into = since_us.checked_sub(self.first_us)?;
@@ -198,8 +199,8 @@ impl Gate {
         (into < self.closed_us).then(|| since_us - into + self.closed_us)
     }
 
-    /// The share of the time, in the long run, in which it is closed; one that closes once counts
-    /// as closed for its first closing.
+    /// Returns the long-run fraction of time for which the gate is closed, in parts per million. A
+    /// gate that closes only once counts as always closed.
     pub(crate) fn closed_ppm(self) -> u64 {
         let cycle = u128::from(self.closed_us) + u128::from(self.open_us);
         let closed = u128::from(self.closed_us) * u128::from(CERTAIN_PPM);
@@ -207,10 +208,11 @@ impl Gate {
     }
 }
 
-/// One of two independent chances.
+/// Returns the probability that at least one of two independent events occurs, in parts per
+/// million.
 pub(super) fn either_ppm(one: u32, other: u32) -> u32 {
     let (one, other, certain) = (u64::from(one), u64::from(other), u64::from(CERTAIN_PPM));
-    // Both are at most 1, so what is taken away is at most what was added.
+    // Both probabilities are at most 1, so the subtraction cannot underflow.
     u32::try_from(one + other - one * other / certain).unwrap_or(CERTAIN_PPM)
 }
 

@@ -1,21 +1,21 @@
-//! Qualities that a person wrote: what is out of its range, by the name of the field.
+//! Checks that the fields of a hand-written link quality are in range.
 
 use super::quality::{CERTAIN_PPM, Gate, Quality};
 
-/// Longer than any time limit of a store or client; above, a delay is a cut.
+/// Maximum duration; a longer delay exceeds every store and client timeout and amounts to a cut.
 const TIME_US_MAX: u64 = 60_000_000;
-/// Every internet link must pass so much (RFC 791, section 3.2).
+/// Minimum MTU of an IPv4 link (RFC 791, section 3.2).
 const MTU_MIN: u16 = 68;
-/// A full packet in 1.5 s; below, a rate is a cut.
+/// Minimum rate, one full packet per 1.5 s; a lower one amounts to a cut.
 const KBIT_PER_S_MIN: u64 = 8;
-/// Above, the switch itself is the bottleneck.
+/// Maximum rate; above it, the switch itself is the bottleneck.
 const KBIT_PER_S_MAX: u64 = 100_000_000;
 
 impl Quality {
-    /// Checks every field.
+    /// Checks that every field is within its range.
     ///
     /// # Errors
-    /// Names the field, its value and its range.
+    /// A message with the invalid field, its value and its range.
     pub fn validate(&self) -> Result<(), String> {
         self.shares()?;
         self.times()?;
@@ -65,8 +65,7 @@ impl Quality {
             in_range("rate.queue_us", rate.queue_us, 1, TIME_US_MAX)?;
         }
         check_gate("flap", self.flap, 0)?;
-        // What is held must be let go some time: a stall that never opens again would be a cut with
-        // a memory.
+        // A stall must reopen; otherwise it would be a cut that buffers packets forever.
         check_gate("stall", self.stall, 1)
     }
 }

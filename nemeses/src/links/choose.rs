@@ -1,5 +1,5 @@
-//! Which back ends work here: found by doing, because versions, modules and permissions all promise
-//! more than they hold.
+//! Detects which back ends work on this host by trying them, because versions, kernel modules and
+//! permissions are unreliable indicators.
 
 use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
@@ -9,24 +9,23 @@ use super::{AddressCuts, BackEnd, LinkBackEnd, Links, iptables, nftables, policy
 use crate::ordered::Gather;
 use crate::{Error, Result, netns};
 
-/// Enough to see that a back end works at all.
+/// Cluster size that suffices to test whether a back end works at all.
 pub(super) const FEW_NODES: u8 = 2;
 
-/// What a try of one back end showed.
+/// The result of testing one back end.
 #[derive(Debug)]
 pub struct Detected {
-    /// Which one was tried.
+    /// The tested back end.
     pub back_end: BackEnd,
-    /// Nothing, or why it cannot be used here.
+    /// `Ok`, or the reason why the back end does not work on this host.
     pub outcome: Result<()>,
 }
 
-/// Tries every back end, each in a fresh network namespace, so that one that half works leaves
-/// nothing that could disturb another. `folders` are searched for programs
-/// ([`crate::program_folders`]).
+/// Tests each back end in a fresh network namespace, so that a partial failure cannot affect the
+/// next. Programs are looked up in `program_dirs` ([`crate::program_folders`]).
 ///
 /// # Errors
-/// If no network namespace can be made.
+/// If a network namespace cannot be created.
 pub fn detect(folders: &[PathBuf]) -> Result<Vec<Detected>> {
     let mut found = Vec::new();
     for back_end in BackEnd::OF_ROUTER {
@@ -39,8 +38,8 @@ pub fn detect(folders: &[PathBuf]) -> Result<Vec<Detected>> {
     Ok(found)
 }
 
-/// Opens a back end in the calling thread's namespace and proves that it takes, lists and loses
-/// every cut that `n_nodes` can need.
+/// Opens a back end in the calling thread's namespace and checks that it can install, list and
+/// remove all cuts between `n_nodes` nodes.
 pub(super) fn open_here(
     back_end: BackEnd,
     folders: &[PathBuf],
@@ -68,7 +67,7 @@ pub(super) fn open_here(
 }
 
 fn try_out(back_end: &mut dyn LinkBackEnd, n_nodes: u8) -> Result<()> {
-    // Addresses that belong to nobody: the network for benchmarks (RFC 2544, appendix C.2.2).
+    // Use addresses that no node has, from the benchmarking range (RFC 2544, appendix C.2.2).
     let node = |number| Ipv4Addr::new(198, 18, 0, number);
     let pairs = (0..n_nodes)
         .flat_map(|from| (0..n_nodes).map(move |to| (from, to)))

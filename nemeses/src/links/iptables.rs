@@ -1,8 +1,8 @@
-//! Cuts by `iptables-restore`: one own chain, refilled by one commit.
+//! Cuts links with `iptables-restore`, by refilling a dedicated chain in one commit.
 //!
-//! `--noflush` with a declared chain (`:SQUALL`) flushes and refills that chain and leaves every
-//! other alone, all in one commit. The legacy and the nft variant must never be mixed in one
-//! namespace: both would take effect, and each would hide its rules from the other.
+//! With `--noflush`, a declared chain (`:SQUALL`) is flushed and refilled atomically, and other
+//! chains are untouched. The legacy and nft variants must never be mixed in one namespace: both
+//! would take effect, and neither would list the other's rules.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -16,10 +16,11 @@ use crate::{Error, Result};
 
 const CHAIN: &str = "SQUALL";
 
-/// A commit takes 3 ms; a loaded machine may need a hundred times that.
+/// Timeout for an iptables program. A commit takes 3 ms, or a hundred times that on a loaded
+/// machine.
 const PROGRAM_LIMIT: Duration = Duration::from_secs(5);
 
-/// `-w`: another program may hold the lock of the legacy tables; seconds to wait for it.
+/// Arguments of `iptables-restore`; `-w 3` waits up to 3 s for the lock on the legacy tables.
 const RESTORE: [&str; 3] = ["--noflush", "-w", "3"];
 
 pub(super) struct Iptables {
@@ -28,12 +29,11 @@ pub(super) struct Iptables {
 }
 
 impl Iptables {
-    /// Finds the programs of a variant and puts a jump to our chain at the head of FORWARD, exactly
-    /// once.
+    /// Finds the programs of `variant` and installs exactly one jump to Squall's chain at the head
+    /// of FORWARD.
     pub(super) fn open(variant: BackEnd, folders: &[PathBuf]) -> Result<Iptables> {
         let mut opened = find_variant(variant, folders)?;
-        // A commit without that line fails as a whole, so this takes away what a former owner left,
-        // and ends.
+        // Delete leftover jumps; the commit fails once none remains, which ends the loop.
         while opened.commit(&format!("-D FORWARD -j {CHAIN}\n")).is_ok() {}
         opened.commit(&format!("-I FORWARD 1 -j {CHAIN}\n"))?;
         Ok(opened)
@@ -77,7 +77,8 @@ impl LinkBackEnd for Iptables {
     }
 }
 
-/// `[12:1008] -A SQUALL -s 10.0.0.1/32 -d 10.0.0.2/32 -j DROP`, the form of both variants.
+/// Parses a cut and its packet count from `iptables-save -c` output, in which both variants print
+/// `[12:1008] -A SQUALL -s 10.0.0.1/32 -d 10.0.0.2/32 -j DROP`.
 fn parse_rule(line: &str) -> Option<((std::net::Ipv4Addr, std::net::Ipv4Addr), Option<u64>)> {
     let words: Vec<&str> = line.split_whitespace().collect();
     let [counters, "-A", CHAIN, "-s", from, "-d", to, "-j", "DROP"] = words[..] else {
@@ -88,7 +89,8 @@ fn parse_rule(line: &str) -> Option<((std::net::Ipv4Addr, std::net::Ipv4Addr), O
     Some(((address(from)?, address(to)?), Some(packets)))
 }
 
-/// The variant under its own name, or the plain program if that is this variant.
+/// Finds the programs of `variant` by their specific name, or as `iptables-restore` if that is the
+/// same variant.
 fn find_variant(variant: BackEnd, folders: &[PathBuf]) -> Result<Iptables> {
     let own_name = format!("{}-restore", variant.name());
     let restore = match find(&own_name, folders) {
@@ -104,7 +106,7 @@ fn find_variant(variant: BackEnd, folders: &[PathBuf]) -> Result<Iptables> {
     Ok(Iptables { save: restore.with_file_name(save), restore })
 }
 
-/// Versions since 1.8 say which variant they are; older ones are legacy.
+/// Detects the variant from `--version`. Versions before 1.8 do not print it and are legacy.
 fn variant_of(restore: &Path) -> Result<BackEnd> {
     let version = run(restore, &["--version"], "", PROGRAM_LIMIT)?;
     Ok(if version.contains("nf_tables") { BackEnd::IptablesNft } else { BackEnd::IptablesLegacy })

@@ -1,9 +1,9 @@
-//! Cutting links: which directed pairs of addresses the router lets no packet pass between.
+//! Cuts directed links between addresses on the kernel router.
 //!
-//! All traffic between nodes crosses the router's FORWARD path, so one place holds every cut, and a
-//! back end changes *all* of them in one atomic step: no node sees a half-made partition. Every
-//! back end takes the whole desired set, never a difference, so that applying is idempotent and
-//! healing is applying the empty set.
+//! All traffic between nodes crosses the router's FORWARD path, so all cuts are in one place. A
+//! back end changes them in one atomic step, and no node sees a partial partition. Back ends take
+//! the complete desired set rather than a difference, so applying is idempotent and healing is
+//! applying the empty set.
 //!
 //! | back end | how the change is atomic | needs | counts drops |
 //! |---|---|---|---|
@@ -13,12 +13,12 @@
 //!
 //! All three drop silently: a peer sees a stall, never a reset or an ICMP error.
 //!
-//! What else can be wrong with a link is done by [`Shaping`]: netem, or what stands in for it.
+//! Other link faults are implemented by [`Shaping`]: netem, or an emulation of it.
 //!
-//! - `choose`: which back ends work here, found by doing
-//! - `router`: the thread that lives in the router's namespace
-//! - `shaping`: who does what to a bad link; `shape`: by the kernel's queues; `rules`: by the
-//!   packet filter; `queue`: by us
+//! - `choose`: detects the working back ends by trying them
+//! - `router`: the thread that runs in the router's namespace
+//! - `shaping`: assigns each fault to `shape` (qdiscs), `rules` (the packet filter) or `queue`
+//!   (NFQUEUE)
 
 mod choose;
 mod iptables;
@@ -44,36 +44,36 @@ pub use shaping::{Abilities, Shaping};
 use crate::{Error, Result};
 use rules::Rule;
 
-/// Directed pairs (from, to) between which no packet may pass.
+/// The directed address pairs (source, destination) whose packets are dropped.
 pub type AddressCuts = BTreeSet<(Ipv4Addr, Ipv4Addr)>;
 
-/// The cuts that stand in the kernel, with the packets dropped since they were applied; `None`
-/// where the back end does not count.
+/// The cuts installed in the kernel, each with the number of packets dropped since it was applied,
+/// or `None` if the back end does not count.
 pub type Standing = BTreeMap<(Ipv4Addr, Ipv4Addr), Option<u64>>;
 
-/// A way to make links bad. The order is that of preference; the switch is another network
-/// altogether ([`crate::Network`]).
+/// A mechanism for cutting links, in order of preference. The switch is a separate kind of network
+/// ([`crate::Network`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum BackEnd {
-    /// The iptables program over the kernel's own x_tables.
+    /// The iptables programs with the kernel's x_tables.
     IptablesLegacy,
-    /// The iptables program over nf_tables.
+    /// The iptables programs with nf_tables.
     IptablesNft,
-    /// nf_tables by netlink, no program.
+    /// Direct use of nf_tables over netlink; needs no external program.
     Nftables,
-    /// Policy routing rules by netlink, no program, no netfilter.
+    /// Policy routing rules over netlink; needs neither an external program nor netfilter.
     PolicyRules,
-    /// The network in user space ([`crate::switch`]), which is no router's.
+    /// The user-space switch ([`crate::switch`]), which replaces the kernel router.
     Switch,
 }
 
 impl BackEnd {
-    /// Those of the kernel's router, best first.
+    /// The back ends of the kernel router, in order of preference.
     pub const OF_ROUTER: [BackEnd; 4] =
         [BackEnd::IptablesLegacy, BackEnd::IptablesNft, BackEnd::Nftables, BackEnd::PolicyRules];
 
-    /// The name that plans, flags and receipts use.
+    /// Returns the name used in plans, flags and receipts.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -92,27 +92,27 @@ impl fmt::Display for BackEnd {
     }
 }
 
-/// What one change of the links took.
+/// A summary of one applied change of link qualities.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Applied {
-    /// What made the change.
+    /// The back end that made the change.
     pub back_end: BackEnd,
-    /// What makes links bad in other ways, on the kernel's network.
+    /// The mechanism for faults other than cuts, on the kernel network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shaping: Option<Shaping>,
-    /// How many directed pairs are cut now.
+    /// Number of directed links that are cut after the change.
     pub n_cuts: usize,
-    /// How many others are bad in another way.
+    /// Number of links that are degraded but not cut.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub n_bad: usize,
-    /// Connections that the change reset.
+    /// Number of connections that the change reset.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub n_reset: u32,
-    /// The seed of what is left to chance on the links.
+    /// Seed of the random per-packet decisions, if they are seeded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seed: Option<u64>,
-    /// From the command to its return, in the thread that makes the change.
+    /// Time that the back end took to apply the change, in microseconds.
     pub duration_us: u64,
 }
 
@@ -120,12 +120,13 @@ fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// One way to cut links, opened in the router's namespace by the thread that uses it.
+/// A mechanism for cutting links. The thread that uses it opens it in the router's namespace.
 trait LinkBackEnd {
-    /// Makes `cuts` the whole set of cuts, in one atomic step.
+    /// Atomically replaces all cuts with `cuts`.
     fn apply(&mut self, cuts: &AddressCuts) -> Result<()>;
 
-    /// Makes these cuts, and these rules behind them, all that there is, in one atomic step.
+    /// Atomically replaces all cuts and the filter rules that follow them. Only iptables supports
+    /// rules.
     fn apply_all(&mut self, cuts: &AddressCuts, rules: &[Rule]) -> Result<()> {
         if rules.is_empty() {
             return self.apply(cuts);
@@ -133,10 +134,10 @@ trait LinkBackEnd {
         Err(Error::Unusable("iptables is missing or does not work".into()))
     }
 
-    /// Asks the kernel what stands.
+    /// Reads the installed cuts from the kernel.
     fn standing(&mut self) -> Result<Standing>;
 
-    /// Takes away everything this back end ever made. Errors do not matter: what was never made
-    /// cannot be removed.
+    /// Removes everything that this back end installed. Errors are ignored, because some parts may
+    /// never have been installed.
     fn remove(&mut self);
 }

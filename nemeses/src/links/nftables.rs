@@ -1,10 +1,10 @@
-//! Cuts by nf_tables without its program: table `squall` of family ip, chain `cuts` at the forward
-//! hook, one rule per directed pair.
+//! Cuts links with nf_tables over netlink, without the `nft` program. It uses the table `squall`
+//! (family ip) and the chain `cuts` at the forward hook, with one rule per directed link.
 //!
-//! A change is one nfnetlink batch: make table and chain if they are not there, flush the chain,
-//! add the rules. The kernel applies a batch as a whole or not at all (`nf_tables_commit`). The
-//! rules are those that `nft list table ip squall` shows as `ip saddr 10.0.0.1 ip daddr 10.0.0.2
-//! counter drop`.
+//! Each change is one nfnetlink batch that creates the table and chain if needed, flushes the chain
+//! and adds the rules. The kernel applies a batch atomically (`nf_tables_commit`).
+//! `nft list table ip squall` shows the rules as `ip saddr 10.0.0.1 ip daddr 10.0.0.2 counter
+//! drop`.
 
 use std::net::Ipv4Addr;
 
@@ -18,13 +18,13 @@ use crate::ordered::Gather;
 const TABLE: &str = "squall";
 const CHAIN: &str = "cuts";
 
-// linux/netfilter/nfnetlink.h
+// Constants from linux/netfilter/nfnetlink.h.
 const SUBSYSTEM: u16 = 10;
 const BATCH_BEGIN: u16 = 16;
 const BATCH_END: u16 = 17;
 const HEADER: usize = 4;
 
-// linux/netfilter/nf_tables.h: messages, then attributes
+// Message types and attributes from linux/netfilter/nf_tables.h.
 const NEW_TABLE: u16 = 0;
 const DELETE_TABLE: u16 = 2;
 const NEW_CHAIN: u16 = 3;
@@ -67,7 +67,7 @@ const NETWORK_HEADER: u32 = 1;
 const EQUAL: u32 = 0;
 const REGISTER_VERDICT: u32 = 0;
 const REGISTER_1: u32 = 1;
-/// Offsets in the IPv4 header (RFC 791 section 3.1).
+/// Offsets of the addresses in the IPv4 header (RFC 791, section 3.1).
 const SOURCE: u32 = 12;
 const DESTINATION: u32 = 16;
 
@@ -76,7 +76,7 @@ pub(super) struct Nftables {
 }
 
 impl Nftables {
-    /// Opens the socket; the first change makes table and chain.
+    /// Opens the netfilter socket; the first change creates the table and chain.
     pub(super) fn open() -> Result<Nftables> {
         Ok(Nftables { netlink: Netlink::open_netfilter()? })
     }
@@ -123,7 +123,7 @@ impl LinkBackEnd for Nftables {
     }
 }
 
-/// `struct nfgenmsg`: family, version, resource in network byte order.
+/// Encodes a `struct nfgenmsg`: family, version and big-endian resource ID.
 fn header(family: libc::c_int, resource: u16) -> [u8; HEADER] {
     let [high, low] = resource.to_be_bytes();
     [family as u8, 0, high, low]
@@ -170,7 +170,7 @@ fn expression(rule: Message, name: &str, build: impl FnOnce(Message) -> Message)
     })
 }
 
-/// The inverse of [`drop_rule`]: the two compared values are source and destination.
+/// Parses a rule built by [`drop_rule_message`] into its source, destination and packet count.
 fn parse_rule(reply: &Reply) -> Option<((Ipv4Addr, Ipv4Addr), Option<u64>)> {
     let mut addresses = Vec::new();
     let mut packets = None;

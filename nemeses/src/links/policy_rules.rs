@@ -1,8 +1,8 @@
-//! Cuts by policy routing rules: `from A to B blackhole`, for kernels and users without any packet
-//! filter.
+//! Cuts links with policy routing rules (`from A to B blackhole`), for kernels and users without a
+//! packet filter.
 //!
-//! Rules are changed one at a time, so the cuts stand twice, in two banks, and one rule decides
-//! which bank a packet meets:
+//! Rules can only be changed one at a time, so the cuts are double-buffered in two banks, and a
+//! single rule selects the active bank:
 //!
 //! ```text
 //!  1000  goto 1200            the switch: there = bank B is in force, absent = bank A
@@ -13,12 +13,12 @@
 //!  1300  nop
 //! ```
 //!
-//! A change fills the idle bank and then adds or deletes the switch, which is the atomic step. The
-//! bank left behind keeps its rules until the next change: a packet that is still walking through
-//! it must meet all of them. What is in which bank is read from the kernel each time, so that a
-//! change that failed half way cannot confuse the next.
+//! A change fills the inactive bank and then adds or deletes the switch rule, which is the atomic
+//! step. The old bank keeps its rules until the next change, because a lookup in progress must
+//! still see all of them. The banks are read from the kernel each time, so a change that failed
+//! halfway cannot affect the next.
 //!
-//! The router looks up a route for every forwarded packet, so a cut holds from the next packet on;
+//! The router looks up a route for every forwarded packet, so a cut applies from the next packet.
 //! `blackhole` drops without an ICMP error (`ip_error`, case `EINVAL`).
 
 use std::net::Ipv4Addr;
@@ -38,10 +38,11 @@ const ENTRY_B: u32 = 1200;
 const BANK_B: u32 = 1201;
 const END: u32 = 1300;
 
-/// Marks our rules; no routing daemon uses it (linux/rtnetlink.h, `RTPROT_…`).
+/// Protocol number that identifies Squall's rules; no routing daemon uses it (linux/rtnetlink.h,
+/// `RTPROT_…`).
 const OUR_PROTOCOL: u8 = 83;
 
-// linux/fib_rules.h
+// Constants from linux/fib_rules.h.
 const HEADER: usize = 12;
 const GOTO: u8 = 2;
 const NOP: u8 = 3;
@@ -52,18 +53,18 @@ const ATTRIBUTE_GOTO: u16 = 4;
 const ATTRIBUTE_PRIORITY: u16 = 6;
 const ATTRIBUTE_PROTOCOL: u16 = 21;
 
-/// A rule takes 64 bytes, a socket's buffer at least 200 KiB. Nothing is gained by more: no change
-/// but that of the switch has to be atomic.
+/// Rules per netlink batch. A rule takes 64 bytes and a socket buffer holds at least 200 KiB.
+/// Larger batches are unnecessary, as only the switch rule must change atomically.
 const RULES_PER_DATAGRAM: usize = 512;
 
-/// Kernel settings per interface, as the reading thread's namespace sees them.
+/// Directory of the per-interface IPv4 sysctls of the reading thread's namespace.
 const INTERFACES: &str = "/proc/sys/net/ipv4/conf";
 
 pub(super) struct PolicyRules {
     netlink: Netlink,
 }
 
-/// One of our rules.
+/// A policy routing rule installed by this back end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Rule {
     priority: u32,
@@ -78,12 +79,12 @@ enum Action {
 }
 
 impl PolicyRules {
-    /// Removes what a former owner left and lays out the empty banks.
+    /// Removes leftover rules and installs the two empty banks.
     pub(super) fn open() -> Result<PolicyRules> {
         switch_off_reverse_path_filter(Path::new(INTERFACES))?;
         let mut opened = PolicyRules { netlink: Netlink::open()? };
         opened.clear()?;
-        // The ends of jumps first: a rule that jumps to nowhere is passed over.
+        // Add the jump targets first, because the kernel skips a `goto` without a target.
         for rule in [
             Rule { priority: END, action: Action::Nop },
             Rule { priority: ENTRY_B, action: Action::Nop },
@@ -105,7 +106,7 @@ impl PolicyRules {
         Ok(replies.iter().filter_map(parse).collect())
     }
 
-    /// Adds or deletes rules, one after another.
+    /// Adds (`RTM_NEWRULE`) or deletes (`RTM_DELRULE`) rules; not atomic.
     fn change(&mut self, kind: u16, rules: &[Rule]) -> Result<()> {
         let flags = if kind == libc::RTM_NEWRULE { CREATE } else { 0 };
         for some in rules.chunks(RULES_PER_DATAGRAM) {
@@ -150,9 +151,8 @@ impl LinkBackEnd for PolicyRules {
     }
 }
 
-/// With a reverse path filter the router also asks whether the *answer* could be routed, and a
-/// one-way cut becomes a two-way one. The greater of an interface's own value and that of `all`
-/// counts.
+/// Disables `rp_filter`, which also checks that the reply is routable and so would turn a one-way
+/// cut into a two-way cut. The kernel uses the maximum of the interface's value and that of `all`.
 fn switch_off_reverse_path_filter(interfaces: &Path) -> Result<()> {
     let what = || format!("read {}", interfaces.display());
     for interface in interfaces.read_dir().map_err(Error::system(what()))? {
@@ -172,8 +172,8 @@ fn switch_off_reverse_path_filter(interfaces: &Path) -> Result<()> {
     Ok(())
 }
 
-/// `struct fib_rule_hdr`: family, destination bits, source bits, service, table, two reserved,
-/// action, flags.
+/// Encodes a `struct fib_rule_hdr`: family, destination and source prefix lengths, TOS, table, two
+/// reserved bytes, action and flags.
 fn header(action: u8, address_bits: u8) -> [u8; HEADER] {
     [libc::AF_INET as u8, address_bits, address_bits, 0, 0, 0, 0, action, 0, 0, 0, 0]
 }
@@ -197,7 +197,7 @@ fn message(kind: u16, flags: u16, rule: &Rule) -> Message {
     }
 }
 
-/// The inverse of [`message`]; `None` for rules of others.
+/// Parses a rule built by [`rule_message`]; returns `None` for rules that Squall did not install.
 fn parse(reply: &Reply) -> Option<Rule> {
     let find = |kind| reply.attributes(HEADER).find(kind);
     let number = |kind| find(kind)?.try_into().ok().map(u32::from_ne_bytes);
@@ -250,7 +250,7 @@ mod tests {
         std::fs::write(all.join("rp_filter"), "2\n").unwrap();
         switch_off_reverse_path_filter(interfaces.path()).unwrap();
         assert_eq!(std::fs::read_to_string(all.join("rp_filter")).unwrap(), "0");
-        // A folder in place of the setting can be neither read nor written, by root either.
+        // A directory in place of the sysctl file cannot be read or written, even by root.
         std::fs::create_dir_all(interfaces.path().join("veth/rp_filter")).unwrap();
         assert!(
             switch_off_reverse_path_filter(interfaces.path())

@@ -1,7 +1,7 @@
-//! The thread that lives in the router's network namespace and owns the back end.
+//! Runs the thread that owns the link back end in the router's network namespace.
 //!
-//! Sockets and child processes belong to the namespace of the thread that makes them, and a thread
-//! should enter a namespace once and stay.
+//! Sockets and child processes belong to the namespace of the thread that creates them, so one
+//! dedicated thread enters the namespace and stays there.
 
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -17,11 +17,12 @@ use crate::link::Quality;
 use crate::ordered::Gather;
 use crate::{Error, Result, netns};
 
-/// Longer than the limits of the programs and sockets inside, so that their more telling errors
-/// come first.
+/// Timeout for the thread's reply. It exceeds the timeouts of the programs and sockets that the
+/// thread uses, so that their more specific errors come first.
 const ANSWER_LIMIT: Duration = Duration::from_secs(20);
 
-/// The router's cuts. Dropping it leaves the cuts as they are; they go with the namespace.
+/// Cuts and degrades the links of a kernel router. Dropping it leaves the cuts in place until the
+/// namespace is destroyed.
 #[derive(Debug)]
 pub struct Links {
     commands: Option<SyncSender<Command>>,
@@ -41,22 +42,22 @@ enum Command {
 }
 
 impl Links {
-    /// Opens the best back end that works in the router's namespace, or the one that `choice`
-    /// names. Two are never used together: a refused one is removed before the next is tried. For
-    /// clusters of more than a few nodes see [`Links::open_for`].
+    /// Opens the back end `choice`, or else the best one that works in the router's namespace. A
+    /// failed back end is removed before the next is tried. For clusters of more than a few nodes,
+    /// use [`LinkController::open_for`].
     ///
     /// # Errors
-    /// If none works; the text has the reason of each.
+    /// If no back end works; the message gives the reason for each.
     pub fn open(router: impl AsFd, choice: Option<BackEnd>, folders: &[PathBuf]) -> Result<Links> {
         Links::open_for(FEW_NODES, router, choice, folders)
     }
 
-    /// Like [`Links::open`], but takes only a back end that can cut every pair of `n_nodes` at
-    /// once. What one atomic change of nf_tables may hold depends on a socket's buffer:
-    /// `iptables-nft-restore` 1.8.9 fails at 800 pairs where netlink takes 9900.
+    /// Like [`LinkController::open`], but requires a back end that can cut all links between
+    /// `n_nodes` nodes at once. The socket buffer limits the size of an atomic nf_tables change:
+    /// `iptables-nft-restore` 1.8.9 fails at 800 links, whereas direct netlink handles 9900.
     ///
     /// # Errors
-    /// If none works; the text has the reason of each.
+    /// If no back end works; the message gives the reason for each.
     pub fn open_for(
         n_nodes: u8,
         router: impl AsFd,
@@ -82,7 +83,7 @@ impl Links {
         )))
     }
 
-    /// Opens one back end, proved by a try.
+    /// Starts the router thread, which opens and self-tests `back_end`.
     pub(super) fn start(
         router: BorrowedFd<'_>,
         back_end: BackEnd,
@@ -103,8 +104,7 @@ impl Links {
                     serve(back_end, links, &inbox);
                 }
             }
-            // The one who asked waits for this with a limit; if it gave up, nobody misses the
-            // reason.
+            // Ignore send errors: the caller may have timed out.
             Err(error) => drop(opened.send(Err(error))),
         };
         let thread = thread::Builder::new()
@@ -121,23 +121,23 @@ impl Links {
         answer(&outcome, "setting up the router's links").map(|()| links)
     }
 
-    /// Which back end is in use.
+    /// Returns the back end in use.
     #[must_use]
     pub fn back_end(&self) -> BackEnd {
         self.back_end
     }
 
-    /// The better back ends that do not work here, with their reasons.
+    /// Returns the preferred back ends that do not work on this host, each with the reason.
     #[must_use]
     pub fn refused(&self) -> &[(BackEnd, String)] {
         &self.refused
     }
 
-    /// Gets ready to make links bad in other ways than by cuts: by netem, or what stands in for it,
-    /// or by what `choice` says. The chance of what is left to us comes from `seed`.
+    /// Enables link faults other than cuts, using `choice` or else netem or its emulation. `seed`
+    /// drives the random decisions of the emulation.
     ///
     /// # Errors
-    /// If what was chosen does not work here, or an arm is not there.
+    /// If the chosen mechanism does not work on this host, or an interface is missing.
     pub fn shape(
         &mut self,
         arms: &[Arm],
@@ -150,36 +150,36 @@ impl Links {
         Ok(self.abilities.insert(abilities))
     }
 
-    /// What can be done to links beside cuts; nothing before [`Links::shape`].
+    /// Returns the supported link faults other than cuts, or `None` before
+    /// [`LinkController::enable_shaping`].
     #[must_use]
     pub fn abilities(&self) -> Option<&Abilities> {
         self.abilities.as_ref()
     }
 
-    /// Makes `cuts` the whole set of cuts, in one atomic step.
+    /// Atomically replaces all cuts with `cuts`.
     ///
     /// # Errors
-    /// If the back end fails, which leaves the cuts as they were, or does not answer.
+    /// If the back end fails, which leaves the cuts unchanged, or times out.
     pub fn apply(&self, cuts: &AddressCuts) -> Result<Applied> {
         self.apply_links(cuts.iter().map(|pair| (*pair, Quality::cut())).gather())
     }
 
-    /// Makes these the qualities of all links, cuts and all; those that are not named are healthy.
-    /// The cuts and all that the packet filter does change in one step, queues in steps of
-    /// microseconds.
+    /// Replaces the qualities of all links; unlisted links become healthy. Cuts and filter rules
+    /// change atomically, and qdiscs in steps of a few microseconds.
     ///
     /// # Errors
-    /// If a quality is refused, the back end fails or does not answer.
+    /// If a quality is unsupported, or the back end fails or times out.
     pub fn apply_links(&self, links: BTreeMap<AddressPair, Quality>) -> Result<Applied> {
         let (reply, outcome) = sync_channel(1);
         self.send(Command::Apply(links, reply))?;
         answer(&outcome, "reconfiguring the router's links")
     }
 
-    /// Asks the kernel which cuts stand, and how many packets each dropped since it was applied.
+    /// Reads from the kernel the installed cuts and how many packets each has dropped.
     ///
     /// # Errors
-    /// If the back end fails or does not answer.
+    /// If the back end fails or times out.
     pub fn standing(&self) -> Result<Standing> {
         let (reply, outcome) = sync_channel(1);
         self.send(Command::Standing(reply))?;
@@ -188,8 +188,8 @@ impl Links {
 
     fn send(&self, command: Command) -> Result<()> {
         let commands = self.commands.as_ref().expect("the channel is closed by drop alone");
-        // Callers wait for their answer, so the queue of one is full only while a command overdue
-        // by `ANSWER_LIMIT` is still at work.
+        // Callers wait for their reply, so the channel is full only while a command that exceeded
+        // `REPLY_TIMEOUT` is still running.
         commands
             .try_send(command)
             .map_err(|_| Error::Unusable("the router's thread is stuck or has died".into()))
@@ -200,8 +200,8 @@ impl Drop for Links {
     fn drop(&mut self) {
         self.commands = None;
         if let Some(thread) = self.thread.take() {
-            // Ends by itself: everything it does has a limit. A panic of it was already reported to
-            // the one who asked.
+            // The join ends, because all of the thread's operations have timeouts. A panic was
+            // already reported to the caller.
             let _ = thread.join();
         }
     }
@@ -230,7 +230,7 @@ fn serve(name: BackEnd, mut filter: Box<dyn LinkBackEnd>, inbox: &Receiver<Comma
                     n_cuts,
                     n_bad: links.len() - n_cuts,
                     n_reset: 0,
-                    // Netem's chance is the kernel's own.
+                    // Netem uses the kernel's RNG, so the seed does not apply.
                     seed: seed.filter(|_| shaping == Some(Shaping::Emulated)),
                     duration_us: u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX),
                 };

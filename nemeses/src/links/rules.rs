@@ -1,5 +1,5 @@
-//! What the packet filter does to bad links beside cuts: ports, large packets, resets, losses; and
-//! whose packets are queued for us.
+//! Builds the iptables rules for link faults other than cuts: blocked ports, MTU black holes,
+//! resets, random loss and diversion to NFQUEUE.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -7,24 +7,24 @@ use std::fmt::Write;
 use super::AddressPair;
 use crate::link::{CERTAIN_PPM, Quality};
 
-/// Ports in one rule (`XT_MULTI_PORTS`).
+/// Maximum number of ports in one multiport rule (`XT_MULTI_PORTS`).
 const PORTS_PER_RULE: usize = 15;
 
-/// One thing to do to the packets of a directed link, in the order in which a packet meets them.
+/// A packet filter rule for a directed link. The variants are in evaluation order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Rule {
-    /// TCP and UDP packets from or to these ports do not pass.
+    /// Drops TCP and UDP packets from or to these ports.
     Ports(AddressPair, BTreeSet<u16>),
-    /// TCP segments are answered by an RST.
+    /// Rejects all TCP segments with an RST.
     Refuse(AddressPair),
-    /// So are those of connections that were there before this epoch, which begins at 1; of either
-    /// direction. One that is silent is reset when it speaks.
+    /// Rejects with an RST, in both directions, the segments of connections opened before this
+    /// epoch (numbered from 1). An idle connection is reset when it next sends.
     Reset(AddressPair, u32),
-    /// Packets of more bytes do not pass.
+    /// Drops packets larger than this many bytes.
     TooLarge(AddressPair, u16),
-    /// Parts per million are lost.
+    /// Drops packets with this probability, in parts per million.
     Lose(AddressPair, u32),
-    /// The rest is queued.
+    /// Sends the remaining packets to this NFQUEUE.
     Queue(AddressPair, u16),
 }
 
@@ -51,13 +51,13 @@ impl Rule {
                     }
                 }
             }
-            // An RST passes: by it the other end hears that the connection is no more.
+            // Let RSTs through, so that the peer learns that the connection is closed.
             Rule::Refuse(pair) => {
                 add(pair, "-p tcp ! --tcp-flags RST RST -j REJECT --reject-with tcp-reset")
             }
             Rule::Reset((one, other), epoch) => {
-                // Connections opened since bear the epoch's mark; those from before, and those that
-                // the kernel meets midway, do not.
+                // New connections get the epoch as their connmark. Older ones, and those that
+                // conntrack picks up mid-stream, do not.
                 for pair in [(*one, *other), (*other, *one)] {
                     add(&pair, &format!("-p tcp --syn -j CONNMARK --set-mark {epoch}"));
                 }
@@ -78,31 +78,31 @@ impl Rule {
     }
 }
 
-/// Turns qualities into rules. It remembers the resets: a connection that was opened after one
-/// lives on when another fault is healed.
+/// Converts link qualities into filter rules. It tracks reset epochs, so that a connection opened
+/// after a reset survives when another fault is healed.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rulebook {
     resets: BTreeMap<AddressPair, Resets>,
 }
 
-/// The resets between two addresses, whoever sends.
+/// The reset state of a pair of addresses, for both directions.
 #[derive(Clone, Copy, Debug, Default)]
 struct Resets {
     asked: u32,
     epoch: u32,
 }
 
-/// Which of a link's troubles are for the packet filter.
+/// The optional tasks that are assigned to the packet filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Share {
-    /// Whether independent losses are.
+    /// Whether the filter implements independent random loss.
     pub(super) losses: bool,
-    /// Where to queue what is left to do, if anywhere.
+    /// The NFQUEUE for faults emulated in user space, if any.
     pub(super) queue: Option<u16>,
 }
 
 impl Rulebook {
-    /// The rules for these links. `queued` says which of them have something left to be done in
+    /// Returns the filter rules for `links`. `needs_queue` tells which qualities need emulation in
     /// user space.
     pub(super) fn rules(
         &mut self,

@@ -1,5 +1,5 @@
-//! What the kernel's own queues do to links: one tree of queueing disciplines on the router's end
-//! of every arm.
+//! Shapes links with the kernel's queueing disciplines (qdiscs), using one tree on each of the
+//! router's interfaces.
 //!
 //! ```text
 //!  v-n2 ── htb 1: ─┬─ whatever no filter names: passes at once
@@ -7,22 +7,21 @@
 //!                  └─ class 1:2  from n3 ── tbf (pace)
 //! ```
 //!
-//! A filter by source sends a directed link's packets to its class; a stage stands only where a
-//! quality asks for it. A heal takes the filter away and lets what waits in the class go when it is
-//! due. A change of parameters keeps what is queued.
+//! A source-address filter sends the packets of a directed link to its class, which has only the
+//! stages that its quality needs. A heal removes the filter and lets the queued packets leave when
+//! due. Changing parameters keeps the queued packets.
 //!
-//! **Jitter** is netem's: a draw for each packet, even around the delay with the standard deviation
-//! that is asked for. Packets keep their order because netem is given a pace, so at many packets a
-//! second the mean moves towards the late side. **Kept-back packets** are a second netem whose
-//! delay is one of two values, which has none of the surprises of its option `reorder` (which turns
-//! a batch around).
+//! **Jitter** is netem's: sampled per packet from a uniform distribution with the requested
+//! standard deviation. Netem is given a rate so that it preserves order, which raises the mean
+//! delay at high packet rates. **Reordering** uses a second netem with a two-valued delay, because
+//! netem's `reorder` option reverses batches.
 //!
-//! **Damage** is netem's, too: a bit anywhere in the frame. Where it falls on the sender's Ethernet
-//! address, which nobody looks at, the packet arrives: one in twenty of small ones, one in two
-//! hundred and fifty of full ones.
+//! **Corruption** is netem's too, and flips a bit anywhere in the frame. If the bit is in the
+//! unchecked Ethernet source address, the packet still arrives: 1 in 20 small packets, 1 in 250
+//! full-size ones.
 //!
-//! **Duplicates** are refused: netem sends a copy to the root of the tree, past the other stages,
-//! and kernels since 2025 refuse it beside other netems (`check_netem_in_tree`).
+//! **Duplication** is unsupported: netem re-enqueues the copy at the root of the tree, past the
+//! other stages, and kernels since 2025 reject it alongside other netems (`check_netem_in_tree`).
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -34,31 +33,31 @@ use crate::netlink::traffic::{Bucket, Handle, Loss, Netem, ONE_SPREAD, Qdisc, SP
 use crate::{Error, Result, netns};
 
 const TREE: Handle = Handle::new(1, 0);
-/// Stages that a class has at most.
+/// Maximum number of chained qdiscs per class.
 const STAGES: u16 = 3;
-/// The end of an arm that a node sends on.
+/// Name of the interface in a node's namespace.
 const OWN_END: &str = "eth0";
-/// Entries of a table of delays (at most `NETEM_DIST_MAX`, 16384): a share is exact to a hundredth
-/// of a percent.
+/// Number of entries in a delay distribution table (at most `NETEM_DIST_MAX`, 16384), which gives a
+/// resolution of 0.01%.
 const TABLE: u32 = 10_000;
-/// An even spread of s to both sides has a standard deviation of s / √3.
+/// A uniform distribution on ±s has a standard deviation of s / √3.
 const SQUARE_ROOT_OF_3: f64 = 1.732_050_807_568_877_2;
 
-/// A directed link, by the addresses of its ends.
+/// A directed link, as its source and destination addresses.
 pub type AddressPair = (Ipv4Addr, Ipv4Addr);
 
-/// An arm of the star, as the router sees it.
+/// A veth link between the router and one endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Arm {
-    /// The address at its other end.
+    /// The endpoint's address.
     pub address: Ipv4Addr,
-    /// The router's end.
+    /// Name of the interface on the router's side.
     pub interface: String,
-    /// The namespace at its other end.
+    /// Path of the endpoint's network namespace.
     pub namespace: PathBuf,
 }
 
-/// The trees on all arms.
+/// Manages the qdisc trees on all of the router's interfaces.
 pub(super) struct Shaper {
     netlink: Netlink,
     netem: bool,
@@ -66,7 +65,7 @@ pub(super) struct Shaper {
     classes: BTreeMap<AddressPair, Class>,
 }
 
-/// One arm at work.
+/// The shaping state of one router interface.
 struct Trunk {
     link: u32,
     n_classes: u16,
@@ -75,7 +74,7 @@ struct Trunk {
     large_sends: bool,
 }
 
-/// One directed link that was bad before.
+/// The HTB class of a directed link that is or was degraded.
 struct Class {
     number: u16,
     stages: Vec<Qdisc>,
@@ -83,14 +82,15 @@ struct Class {
 }
 
 impl Shaper {
-    /// Plants a tree on every arm. The calling thread must be in the router's namespace.
+    /// Installs an HTB root qdisc on each port. The calling thread must be in the router's
+    /// namespace.
     pub(super) fn open(arms: &[Arm], netem: bool) -> Result<Shaper> {
         netns::in_namespace(netns::new_namespace()?, || try_out(netem))??;
         let mut netlink = Netlink::open()?;
         let mut opened = BTreeMap::new();
         for arm in arms {
             let link = netlink.index(&arm.interface)?;
-            // What a former owner left; there is none to delete as a rule.
+            // Delete any leftover qdisc; usually there is none, so ignore errors.
             let _ = netlink.delete_qdisc(link, Handle::ROOT);
             netlink.set_qdisc(link, Handle::ROOT, TREE, &Qdisc::Htb)?;
             let (sender, own_end) = netns::in_namespace(
@@ -107,8 +107,8 @@ impl Shaper {
         Ok(Shaper { netlink, netem, arms: opened, classes: BTreeMap::new() })
     }
 
-    /// Makes these the qualities of all links, as far as queues can; the rest is for others. If it
-    /// fails, a part may be done.
+    /// Applies the parts of the link qualities that qdiscs implement. A failure may leave the
+    /// change partly applied.
     pub(super) fn apply(&mut self, links: &BTreeMap<AddressPair, Quality>) -> Result<()> {
         self.set_large_sends(links)?;
         for (pair, class) in &mut self.classes {
@@ -161,8 +161,8 @@ impl Shaper {
         Ok(())
     }
 
-    /// Where each packet has a fate of its own, a sender hands over single packets, not large sends
-    /// of many.
+    /// Disables segmentation offload on senders whose links have per-packet faults, and enables it
+    /// on the others.
     fn set_large_sends(&mut self, links: &BTreeMap<AddressPair, Quality>) -> Result<()> {
         for (address, trunk) in &mut self.arms {
             let from_it = links.iter().filter(|((from, _), _)| from == address);
@@ -182,8 +182,8 @@ fn trunk(arms: &mut BTreeMap<Ipv4Addr, Trunk>, address: Ipv4Addr) -> Result<&mut
         .ok_or_else(|| Error::Unusable(format!("the router has no link to {address}")))
 }
 
-/// Parent and handle of a stage: the first one is below its class, each other one below the one
-/// before, whose only class is 1.
+/// Returns the parent and handle of a stage. The first stage attaches to its HTB class, and each
+/// later one to class 1 of the previous stage.
 fn chain(class: u16, place: u16) -> (Handle, Handle) {
     let major = |place: u16| 2 + (class - 1) * STAGES + place;
     let parent = match place.checked_sub(1) {
@@ -193,7 +193,7 @@ fn chain(class: u16, place: u16) -> (Handle, Handle) {
     (parent, Handle::new(major(place), 0))
 }
 
-/// The queues that a quality asks for, from the first that a packet meets to the last.
+/// Returns the qdiscs that implement `quality`, in the order in which packets traverse them.
 fn stages(quality: &Quality, netem: bool) -> Vec<Qdisc> {
     let first = Netem {
         delay_ns: nanoseconds(quality.delay_us),
@@ -213,18 +213,19 @@ fn stages(quality: &Quality, netem: bool) -> Vec<Qdisc> {
     first.into_iter().chain(second).chain(pace.map(Qdisc::Tbf)).collect()
 }
 
-/// How far an even spread goes whose standard deviation is this jitter.
+/// Returns the half-width of the uniform distribution whose standard deviation is `jitter_us`.
 fn spread_ns(jitter_us: u64) -> i64 {
     (jitter_us as f64 * 1000.0 * SQUARE_ROOT_OF_3) as i64
 }
 
-/// Whether netem would make less of a quality than it asks for.
+/// Returns whether the jitter or reordering delay exceeds the maximum that netem supports.
 pub(super) fn is_beyond_netem(quality: &Quality) -> bool {
     let held_ns = quality.reorder.map_or(0, |reorder| nanoseconds(reorder.by_us));
     spread_ns(quality.jitter_us).max(held_ns) > SPREAD_NS_MAX
 }
 
-/// Some packets are late by one spread, and all others by nothing.
+/// Returns a netem that reorders by delaying a fraction of the packets by a fixed time and the
+/// others not at all.
 fn kept_back(reorder: Reorder) -> Netem {
     let n_late = u64::from(reorder.share_ppm) * u64::from(TABLE) / u64::from(CERTAIN_PPM);
     let late = |entry: u32| if u64::from(entry) < n_late { ONE_SPREAD } else { 0 };
@@ -235,8 +236,8 @@ fn kept_back(reorder: Reorder) -> Netem {
     }
 }
 
-/// Independent losses and bursts are one model of netem's: on a good link the former, on a bad one
-/// whichever comes first.
+/// Combines independent and burst loss into one netem model: independent loss applies in the good
+/// state, and both apply in the bad state.
 fn loss(quality: &Quality) -> Loss {
     let Some(burst) = quality.burst else {
         return Loss::Random(share(quality.loss_ppm));
@@ -251,7 +252,7 @@ fn loss(quality: &Quality) -> Loss {
     }
 }
 
-/// Parts of a million as parts of 2^32.
+/// Converts parts per million to netem's probability scale of 2^32.
 fn share(ppm: u32) -> u32 {
     u32::try_from((u64::from(ppm) << 32) / u64::from(CERTAIN_PPM)).unwrap_or(u32::MAX)
 }
@@ -260,7 +261,8 @@ fn nanoseconds(us: u64) -> i64 {
     i64::try_from(us.saturating_mul(1000)).unwrap_or(i64::MAX)
 }
 
-/// Makes one of everything on a loopback of its own.
+/// Checks kernel support by installing each kind of qdisc, class and filter on the loopback of a
+/// scratch namespace.
 fn try_out(netem: bool) -> Result<()> {
     let mut netlink = Netlink::open()?;
     let link = netlink.index("lo")?;

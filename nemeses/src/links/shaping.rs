@@ -1,16 +1,15 @@
-//! What makes the kernel's links bad in other ways than by cuts, and what it can do here: found by
-//! doing.
+//! Degrades links on the kernel network in ways other than cuts, and detects by trial which faults
+//! this host supports.
 //!
-//! | | `netem` | `emulated` |
+//! | fault | `netem` | `emulated` |
 //! |---|---|---|
-//! | late, jitter, kept back, damaged | netem | queued to us ([`super::queue`]) |
-//! | lost, each by itself / in bursts | netem / netem | the packet filter (statistic) / queued to us |
-//! | paced | token bucket | token bucket |
-//! | ports, large packets, resets | the packet filter | the packet filter |
-//! | twice, flapping, stalled, forged | refused | queued to us |
+//! | delay, jitter, reordering, corruption | netem | NFQUEUE ([`super::queue`]) |
+//! | random loss / burst loss | netem / netem | packet filter (`statistic`) / NFQUEUE |
+//! | rate limit | token bucket | token bucket |
+//! | blocked ports, MTU, resets | packet filter | packet filter |
+//! | duplication, flap, stall, corruption past checksums | unsupported | NFQUEUE |
 //!
-//! The two are never mixed: where there is netem nothing is queued to us, so that a run that names
-//! `netem` is one.
+//! The two modes are never mixed, so a run that reports `netem` does not use NFQUEUE.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,25 +24,26 @@ use crate::Result;
 use crate::link::Quality;
 use crate::ordered::Gather;
 
-/// Jitter is a standard deviation, of which an even spread has the square root of three.
+/// Describes netem's limits. The one for jitter is lower by √3, because jitter is the standard
+/// deviation of a uniform distribution.
 const NETEM_ENDS: &str =
     "netem supports at most 1239 ms of jitter, and at most 2147 ms of delay for reordered packets";
 
-/// What makes links bad.
+/// The mechanism that degrades links on the kernel network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Shaping {
     /// The kernel's network emulator.
     Netem,
-    /// Token buckets, the packet filter, and a thread of ours behind a queue of packets.
+    /// Token buckets, the packet filter and a user-space thread behind NFQUEUE.
     Emulated,
 }
 
 impl Shaping {
-    /// The better one first.
+    /// All mechanisms, in order of preference.
     pub const ALL: [Shaping; 2] = [Shaping::Netem, Shaping::Emulated];
 
-    /// The name that receipts use.
+    /// Returns the name used in receipts.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -52,7 +52,7 @@ impl Shaping {
         }
     }
 
-    /// What it is made of, for people.
+    /// Returns a human-readable description that lists the components.
     #[must_use]
     pub fn describe(self) -> &'static str {
         match self {
@@ -68,40 +68,40 @@ impl fmt::Display for Shaping {
     }
 }
 
-/// What a shaping can do here: each part that it lacks, with the reason.
+/// The features of a shaping mechanism that are unavailable on this host, each with the reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Abilities {
-    /// Which one it is.
+    /// The shaping mechanism in use.
     pub shaping: Shaping,
-    /// Why there is no netem, where there is none.
+    /// Why netem is unavailable, if it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub no_netem: Option<String>,
-    /// Why there are no token buckets.
+    /// Why token bucket qdiscs are unavailable, if they are.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub no_buckets: Option<String>,
-    /// Why the packet filter cuts only.
+    /// Why the packet filter supports only cuts, if so.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub no_filters: Option<String>,
-    /// Why nothing can be queued to us.
+    /// Why NFQUEUE is unavailable, if it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub no_queue: Option<String>,
 }
 
 impl Abilities {
-    /// All that a shaping can do anywhere.
+    /// Returns the capabilities of `shaping` on a host that lacks nothing.
     #[must_use]
     pub fn of(shaping: Shaping) -> Abilities {
         Abilities { shaping, no_netem: None, no_buckets: None, no_filters: None, no_queue: None }
     }
 
-    /// What is left without packets that are queued to us: what the kernel does by itself.
+    /// Returns these capabilities without NFQUEUE, which leaves what the kernel does on its own.
     #[must_use]
     pub fn without_us(&self) -> Abilities {
         Abilities { no_queue: Some("NFQUEUE is disabled".to_owned()), ..self.clone() }
     }
 
-    /// Why a link cannot be given such a quality; `None` if it can.
+    /// Returns why `quality` cannot be applied to a link, or `None` if it can.
     #[must_use]
     pub fn refuses(&self, quality: &Quality) -> Option<String> {
         let lacking = |(asked, lack, what): (bool, Option<String>, &str)| {
@@ -110,7 +110,8 @@ impl Abilities {
         self.needs(quality).into_iter().find_map(lacking)
     }
 
-    /// What a quality asks for, what is lacking for that, and its name.
+    /// Returns for each feature whether `quality` needs it, why it is unavailable (if it is) and
+    /// its name.
     fn needs(&self, quality: &Quality) -> [(bool, Option<String>, &'static str); 7] {
         let Quality {
             cut,
@@ -144,7 +145,7 @@ impl Abilities {
             || *corrupt_ppm > 0;
         let by_queue = flap.is_some() || stall.is_some() || *duplicate_ppm > 0;
         [
-            // Any back end cuts.
+            // A plain cut works with every back end.
             (filters && !quality.is_plain_cut(), self.no_filters.clone(), "packet filter rules"),
             (rate.is_some(), self.no_buckets.clone(), "bandwidth limits (token buckets)"),
             (
@@ -160,7 +161,7 @@ impl Abilities {
     }
 }
 
-/// A shaping at work, in the thread that owns the packet filter.
+/// An active shaping mechanism, owned by the thread that owns the packet filter.
 pub(super) struct Shaped {
     pub(super) abilities: Abilities,
     shaper: Option<Shaper>,
@@ -170,8 +171,8 @@ pub(super) struct Shaped {
 }
 
 impl Shaped {
-    /// Opens one shaping, or the better one that works. `filter` is tried with every rule that
-    /// there is.
+    /// Opens the mechanism `choice`, or else the best one that works. `filter` is tested with every
+    /// kind of rule.
     pub(super) fn open(
         arms: &[Arm],
         choice: Option<Shaping>,
@@ -203,8 +204,7 @@ impl Shaped {
         Ok(Shaped { abilities, shaper, queue, book: Rulebook::default(), wanted: BTreeMap::new() })
     }
 
-    /// Makes these the qualities of all links. If that fails, the links are what they were, as far
-    /// as the kernel lets us.
+    /// Replaces the qualities of all links. On failure, it tries to restore the previous qualities.
     pub(super) fn apply(
         &mut self,
         links: &BTreeMap<AddressPair, Quality>,
@@ -213,7 +213,7 @@ impl Shaped {
         let outcome = self.change(links, filter);
         if outcome.is_err() {
             let before = self.wanted.clone();
-            // The first error is the one to tell.
+            // Report the original error, not that of the rollback.
             let _ = self.change(&before, filter);
         } else {
             self.wanted.clone_from(links);
@@ -221,7 +221,8 @@ impl Shaped {
         outcome
     }
 
-    /// The packet filter is last: its change is one step, and nothing is queued before we know why.
+    /// Applies `links` without rollback. The packet filter is updated last, because its change is
+    /// atomic and the NFQUEUE thread must know a link before it gets its packets.
     fn change(
         &mut self,
         links: &BTreeMap<AddressPair, Quality>,
@@ -248,8 +249,8 @@ impl Shaped {
     }
 }
 
-/// The part of a quality that is ours to do in user space, and the cut, which loses what we hold;
-/// healthy if there is none.
+/// Returns the part of `quality` that the NFQUEUE thread emulates, or a healthy quality if there is
+/// none. A cut is included, so that delayed packets are dropped.
 fn by_queue(quality: &Quality) -> Quality {
     let part = Quality {
         flap: quality.flap,
@@ -267,7 +268,7 @@ fn by_queue(quality: &Quality) -> Quality {
     Quality { cut, ..part }
 }
 
-/// Addresses that belong to nobody: the network for benchmarks (RFC 2544, appendix C.2.2).
+/// Returns two addresses that no node has, from the benchmarking range (RFC 2544, appendix C.2.2).
 fn nobody() -> AddressPair {
     let address = |number| std::net::Ipv4Addr::new(198, 18, 0, number);
     (address(1), address(2))
@@ -294,7 +295,7 @@ fn said(outcome: Result<()>) -> Option<String> {
     outcome.err().map(|error| error.to_string())
 }
 
-/// What was opened; else nothing, and the reason in its place.
+/// Returns the `Ok` value, or stores the error message in `reason` and returns `None`.
 fn kept<T>(outcome: Result<T>, reason: &mut Option<String>) -> Option<T> {
     match outcome {
         Ok(opened) => Some(opened),

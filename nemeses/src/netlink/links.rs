@@ -1,7 +1,7 @@
-//! Links, addresses and routes: what a routed star is built from (`man 7 rtnetlink`).
+//! Creates interfaces, addresses and routes with rtnetlink (`man 7 rtnetlink`).
 //!
-//! A veth pair is made by one message whose peer is born inside the other namespace: moving a link
-//! later costs an RCU grace period per move (measured 38 ms).
+//! A veth pair is created with its peer already in the other namespace, because moving an interface
+//! later costs an RCU grace period (measured at 38 ms).
 
 use std::net::Ipv4Addr;
 use std::os::fd::{AsFd, AsRawFd};
@@ -10,7 +10,7 @@ use super::socket::{CREATE, EXCLUSIVE, Netlink};
 use super::wire::Message;
 use crate::{Error, Result, netns};
 
-/// Bytes of `struct ifinfomsg`.
+/// Size of `struct ifinfomsg`.
 const LINK_PART: usize = 16;
 const UP: u32 = libc::IFF_UP as u32;
 const INFO_KIND: u16 = 1;
@@ -18,17 +18,17 @@ const INFO_DATA: u16 = 2;
 const VETH_PEER: u16 = 1;
 const ON_LINK: u32 = 4;
 const ANY_INDEX: u32 = 0;
-/// linux/if_link.h; the kernel's usual value is `GSO_MAX_SEGS`.
+/// `IFLA_GSO_MAX_SEGS` from linux/if_link.h; the kernel's default value is `GSO_MAX_SEGS`.
 const ATTRIBUTE_LARGE_SEND: u16 = 40;
 const LARGE_SEND_PACKETS: u32 = 65_535;
-/// `IFNAMSIZ` without the closing NUL.
+/// `IFNAMSIZ` without the terminating NUL.
 const NAME_BYTES_MAX: usize = 15;
 
 impl Netlink {
-    /// Index of the link called `name`.
+    /// Returns the index of the network interface called `name`.
     ///
     /// # Errors
-    /// If there is none in this namespace.
+    /// If this namespace has no such interface.
     pub fn index(&mut self, name: &str) -> Result<u32> {
         check_name(name)?;
         let request = Message::new(libc::RTM_GETLINK, 0)
@@ -47,11 +47,11 @@ impl Netlink {
         }
     }
 
-    /// Makes a veth pair: `name` here and up, `peer` inside the namespace that `namespace` refers
-    /// to and down (an end cannot be up before the pair is whole).
+    /// Creates a veth pair with `name` in this namespace and `peer` in `namespace`. `name` is up;
+    /// `peer` is down, because it cannot be up before the pair is complete.
     ///
     /// # Errors
-    /// If a name is taken or too long, or the kernel has no veth.
+    /// If a name is in use or too long, or the kernel lacks veth support.
     pub fn add_veth(&mut self, name: &str, peer: &str, namespace: impl AsFd) -> Result<()> {
         check_name(name)?;
         check_name(peer)?;
@@ -72,7 +72,7 @@ impl Netlink {
         Ok(())
     }
 
-    /// Sets a link up or down.
+    /// Sets a network interface up or down.
     ///
     /// # Errors
     /// If the kernel refuses.
@@ -86,7 +86,7 @@ impl Netlink {
         Ok(())
     }
 
-    /// Sets how many packets may wait in front of a link's device.
+    /// Sets the transmit queue length of an interface, in packets.
     ///
     /// # Errors
     /// If the kernel refuses.
@@ -101,11 +101,11 @@ impl Netlink {
         Ok(())
     }
 
-    /// Says whether a link's driver gets large sends, each for many packets, or the packets
-    /// themselves, which the kernel then cuts them into.
+    /// Enables or disables segmentation offload (GSO) on an interface. Without it, the kernel
+    /// splits large frames into packets before they reach the driver.
     ///
     /// # Errors
-    /// If the kernel refuses; it takes this since Linux 4.16.
+    /// If the kernel refuses; this needs Linux 4.16 or later.
     pub fn set_large_sends(&mut self, index: u32, allowed: bool) -> Result<()> {
         let packets = if allowed { LARGE_SEND_PACKETS } else { 1 };
         let request = Message::new(libc::RTM_NEWLINK, 0)
@@ -115,10 +115,10 @@ impl Netlink {
         Ok(())
     }
 
-    /// Gives a link an address with a prefix of `prefix_bits` bits.
+    /// Adds an IPv4 address with a prefix length of `prefix_bits` to an interface.
     ///
     /// # Errors
-    /// If the link has it already, or is not there.
+    /// If the interface does not exist or already has the address.
     pub fn add_address(&mut self, index: u32, address: Ipv4Addr, prefix_bits: u8) -> Result<()> {
         let [i0, i1, i2, i3] = index.to_ne_bytes();
         let request = Message::new(libc::RTM_NEWADDR, CREATE | EXCLUSIVE)
@@ -132,10 +132,10 @@ impl Netlink {
         Ok(())
     }
 
-    /// Routes one host out of a link, without a gateway.
+    /// Adds a direct route to `host` through an interface, without a gateway.
     ///
     /// # Errors
-    /// If the route is there already, or the link is down.
+    /// If the route already exists, or the interface is down.
     pub fn add_host_route(&mut self, host: Ipv4Addr, index: u32) -> Result<()> {
         let request = Message::new(libc::RTM_NEWROUTE, CREATE | EXCLUSIVE)
             .fixed(&route(32, libc::RT_SCOPE_LINK, 0))
@@ -145,10 +145,10 @@ impl Netlink {
         Ok(())
     }
 
-    /// Routes a network to `gateway`, which is taken to be on this link even if no address says so.
+    /// Adds a route to a network via `gateway`, which is assumed to be on-link.
     ///
     /// # Errors
-    /// If the route is there already, or the link is down.
+    /// If the route already exists, or the interface is down.
     pub fn add_route(
         &mut self,
         (network, bits): (Ipv4Addr, u8),
@@ -167,12 +167,12 @@ impl Netlink {
         Ok(())
     }
 
-    /// Makes an arm of a star: a veth pair whose end `eth0`, in the other namespace, has this
-    /// address and sends everything to `gateway`; the end here, called `interface`, has the
-    /// gateway's address and the way to the arm.
+    /// Connects `namespace` to this router with a veth pair. The far end, `eth0`, gets `address`
+    /// and a default route via `gateway`. The local end, `interface`, gets the address `gateway`
+    /// and a host route to `address`.
     ///
     /// # Errors
-    /// Those of the steps.
+    /// If creating the pair, an address or a route fails.
     pub fn add_arm(
         &mut self,
         interface: &str,
@@ -194,11 +194,10 @@ impl Netlink {
         })?
     }
 
-    /// Routes everything else to `gateway`, which is taken to be on this link even if no address
-    /// says so.
+    /// Adds a default route via `gateway`, which is assumed to be on-link.
     ///
     /// # Errors
-    /// If there is a default route already, or the link is down.
+    /// If a default route already exists, or the interface is down.
     pub fn add_default_route(&mut self, gateway: Ipv4Addr, index: u32) -> Result<()> {
         let request = Message::new(libc::RTM_NEWROUTE, CREATE | EXCLUSIVE)
             .fixed(&route(0, libc::RT_SCOPE_UNIVERSE, ON_LINK))
@@ -212,7 +211,7 @@ impl Netlink {
     }
 }
 
-/// `struct ifinfomsg`: family, pad, type, index, flags, changed flags.
+/// Encodes a `struct ifinfomsg`: family, padding, type, index, flags and change mask.
 pub(super) fn link(index: u32, flags: u32, change: u32) -> [u8; LINK_PART] {
     let mut part = [0; LINK_PART];
     part[4..8].copy_from_slice(&index.to_ne_bytes());
@@ -221,8 +220,8 @@ pub(super) fn link(index: u32, flags: u32, change: u32) -> [u8; LINK_PART] {
     part
 }
 
-/// `struct rtmsg`: family, destination bits, source bits, service, table, protocol, scope, type,
-/// flags.
+/// Encodes a `struct rtmsg`: family, destination and source prefix lengths, TOS, table, protocol,
+/// scope, type and flags.
 fn route(destination_bits: u8, scope: u8, flags: u32) -> [u8; 12] {
     let [f0, f1, f2, f3] = flags.to_ne_bytes();
     let inet = libc::AF_INET as u8;

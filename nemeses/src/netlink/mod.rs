@@ -1,16 +1,15 @@
-//! Talking to the kernel's network tables without any program.
+//! Configures the kernel's networking over netlink, without external programs.
 //!
-//! Two protocols share one framing: rtnetlink (links, addresses, routes, policy rules, traffic
-//! control) and nfnetlink (nftables, packet queues). Both need only a header, a fixed part and
-//! nested attributes, so [`wire`] writes them directly; the crates of the netlink-packet family
-//! cost a third of this crate's build and know neither our veth form nor nftables.
+//! rtnetlink (links, addresses, routes, policy rules, traffic control) and nfnetlink (nftables,
+//! packet queues) share one framing: a header, a fixed part and nested attributes. [`wire`] encodes
+//! it directly, because the netlink-packet crates would take a third of this crate's build time and
+//! support neither this way of creating veth pairs nor nftables.
 //!
-//! - [`wire`]: messages out, attributes in
-//! - [`socket`]: requests, dumps, atomic batches; errors with the kernel's own words
-//! - [`links`]: veth pairs, addresses and routes, for whoever builds the star; [`overlay`]: VXLAN
-//!   above them
-//! - [`queue`]: packets that netfilter hands to us
-//! - [`traffic`]: queueing disciplines, for whoever makes its links bad
+//! - [`wire`]: encodes messages and parses attributes
+//! - [`socket`]: requests, dumps and atomic batches, with the kernel's error messages
+//! - [`links`]: veth pairs, addresses and routes; [`overlay`]: VXLAN on top of them
+//! - [`queue`]: NFQUEUE packets and verdicts
+//! - [`traffic`]: queueing disciplines
 
 pub mod links;
 pub mod overlay;

@@ -1,10 +1,9 @@
-//! An overlay: a VXLAN device whose peers are all known beforehand (RFC 7348; linux/if_link.h,
+//! Creates a VXLAN overlay with statically configured peers (RFC 7348; linux/if_link.h,
 //! linux/neighbour.h).
 //!
-//! Nothing is learned and nothing flooded: every peer's MAC follows from its address, and stands as
-//! a permanent neighbour and in the device's forwarding table. So no broadcast has to cross a
-//! partition before a packet can, and a cut between two underlay addresses is a cut between two
-//! nodes.
+//! There is no learning or flooding: each peer's MAC is derived from its address and installed as a
+//! permanent neighbour and forwarding entry. No broadcast therefore has to cross a partition before
+//! a packet can, and cutting two underlay addresses cuts exactly those two nodes.
 
 use std::net::Ipv4Addr;
 
@@ -15,7 +14,7 @@ use crate::Result;
 
 /// UDP port of VXLAN (RFC 7348, section 8).
 pub const VXLAN_PORT: u16 = 4789;
-/// Bytes that are left for a packet of 1500: outer IP 20, UDP 8, VXLAN 8, inner Ethernet 14.
+/// MTU of the overlay: 1500 minus outer IP (20), UDP (8), VXLAN (8) and inner Ethernet (14).
 pub const VXLAN_MTU: u32 = 1450;
 
 const INFO_KIND: u16 = 1;
@@ -30,17 +29,17 @@ const FLAG_SELF: u8 = 2;
 const NEIGHBOUR_DESTINATION: u16 = 1;
 const NEIGHBOUR_MAC: u16 = 2;
 
-/// One end of an overlay.
+/// The addresses of one VXLAN tunnel endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OverlayEnd {
-    /// Its address in the overlay.
+    /// The endpoint's address in the overlay network.
     pub address: Ipv4Addr,
-    /// Its address in the network below.
+    /// The endpoint's address in the underlay network.
     pub underlay: Ipv4Addr,
 }
 
 impl OverlayEnd {
-    /// A locally administered MAC that follows from the address.
+    /// Returns a locally administered MAC address derived from the overlay address.
     fn mac(self) -> [u8; 6] {
         let [a, b, c, d] = self.address.octets();
         [2, 0, a, b, c, d]
@@ -48,11 +47,11 @@ impl OverlayEnd {
 }
 
 impl Netlink {
-    /// Makes a VXLAN device over `below`, up, with its address in a network of `bits` bits, and
-    /// enters the peers.
+    /// Creates a VXLAN device on the interface `underlay_index`, brings it up, assigns its address
+    /// with the prefix length `bits` and adds the peers.
     ///
     /// # Errors
-    /// If the name is taken, or the kernel has no VXLAN.
+    /// If the name is in use, or the kernel lacks VXLAN support.
     pub fn add_vxlan(
         &mut self,
         name: &str,
@@ -83,8 +82,8 @@ impl Netlink {
         peers.iter().try_for_each(|peer| self.add_peer(index, *peer))
     }
 
-    /// Enters where a peer is: which MAC its address has, and behind which underlay address that
-    /// MAC is.
+    /// Adds a peer's neighbour entry (address to MAC) and forwarding entry (MAC to underlay
+    /// address).
     fn add_peer(&mut self, index: u32, peer: OverlayEnd) -> Result<()> {
         let neighbour = |family: i32, flags: u8| -> [u8; 12] {
             let [i0, i1, i2, i3] = index.to_ne_bytes();

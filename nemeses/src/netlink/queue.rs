@@ -1,8 +1,8 @@
-//! Packets that netfilter hands to us and takes back with a verdict
+//! Receives packets from a netfilter queue (NFQUEUE) and returns verdicts
 //! (linux/netfilter/nfnetlink_queue.h).
 //!
-//! The kernel cuts large sends into packets and completes checksums before it hands them over: we
-//! do not say that we can do either.
+//! The queue does not set `NFQA_CFG_F_GSO`, so the kernel segments offload frames and completes
+//! checksums before queueing them.
 
 use std::os::fd::{AsFd, BorrowedFd};
 
@@ -27,23 +27,23 @@ const PAYLOAD: u16 = 10;
 const DROP: u32 = 0;
 const ACCEPT: u32 = 1;
 
-/// Packets that may wait for a verdict: 400 ms of 100,000 a second, and more. Beyond, the kernel
-/// drops.
+/// Maximum number of packets awaiting a verdict, enough for over 400 ms at 100,000 per second. The
+/// kernel drops any more.
 const PACKETS_MAX: u32 = 65_536;
-/// The largest IPv4 packet.
+/// Size of the largest IPv4 packet.
 const BYTES_MAX: u32 = 65_535;
 
-/// One queue of the network namespace in which it was opened.
+/// A netfilter queue, bound in the network namespace in which it was opened.
 #[derive(Debug)]
 pub struct PacketQueue {
     netlink: Netlink,
     number: u16,
 }
 
-/// A packet that waits for its verdict.
+/// A packet that awaits its NFQUEUE verdict.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Queued {
-    /// The kernel's name for it.
+    /// The ID that the kernel assigned to the packet.
     pub id: u32,
     /// The IP packet.
     pub packet: Vec<u8>,
@@ -53,11 +53,11 @@ impl PacketQueue {
     /// Binds queue `number` of the calling thread's network namespace.
     ///
     /// # Errors
-    /// If the kernel has no packet queue, or another program has this one.
+    /// If the kernel lacks NFQUEUE, or another program has bound this queue.
     pub fn open(number: u16) -> Result<PacketQueue> {
         let mut netlink = Netlink::open_netfilter()?;
         let copy = [&BYTES_MAX.to_be_bytes()[..], &[COPY_PACKET]].concat();
-        // The command's protocol family has been without meaning since Linux 3.8.
+        // The kernel ignores the command's protocol family since Linux 3.8.
         let bind = message(CONFIGURE, number).attribute(CONFIGURE_COMMAND, &[BIND, 0, 0, 0]);
         netlink.request(&format!("bind packet queue {number}"), bind)?;
         let parameters = message(CONFIGURE, number)
@@ -68,7 +68,7 @@ impl PacketQueue {
         Ok(PacketQueue { netlink, number })
     }
 
-    /// The packets that came; none if nothing did. Does not wait.
+    /// Returns the packets that are ready, without blocking.
     ///
     /// # Errors
     /// If the socket fails.
@@ -87,7 +87,7 @@ impl PacketQueue {
             .collect())
     }
 
-    /// Lets a packet go on its way, changed or as it was.
+    /// Accepts packet `id`, replacing its content with `changed` if given.
     ///
     /// # Errors
     /// If the socket fails.
@@ -115,7 +115,7 @@ impl AsFd for PacketQueue {
     }
 }
 
-/// `struct nfgenmsg`: family, version, number of the queue in network byte order.
+/// Starts a queue message with its `struct nfgenmsg`: family, version and big-endian queue number.
 fn message(kind: u16, number: u16) -> Message {
     let [high, low] = number.to_be_bytes();
     Message::new(SUBSYSTEM << 8 | kind, 0).fixed(&[libc::AF_UNSPEC as u8, 0, high, low])

@@ -1,8 +1,8 @@
-//! A blocking netlink socket: requests, dumps and atomic batches.
+//! Implements a blocking netlink socket with requests, dumps and atomic batches.
 //!
-//! The kernel works a request off inside the `send` call and has its answers ready when that
-//! returns, so there is nothing to gain from an asynchronous socket. A socket belongs to the
-//! network namespace of the thread that opened it, whoever uses it later.
+//! The kernel processes a request within `send` and has the replies ready when it returns, so an
+//! asynchronous socket would gain nothing. A socket stays in the network namespace of the thread
+//! that opened it.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
@@ -25,24 +25,24 @@ pub(crate) const CREATE: u16 = libc::NLM_F_CREATE as u16;
 pub(crate) const REPLACE: u16 = libc::NLM_F_REPLACE as u16;
 pub(crate) const EXCLUSIVE: u16 = libc::NLM_F_EXCL as u16;
 pub(crate) const APPEND: u16 = libc::NLM_F_APPEND as u16;
-/// The reply carries attributes after the echoed header.
+/// `NLM_F_ACK_TLVS`: the acknowledgement has attributes after the echoed header.
 const ACK_HAS_ATTRIBUTES: u16 = 0x200;
 const ATTRIBUTE_TEXT: u16 = 1;
 
-/// An answer is ready when `send` returns; a second without one means that it was dropped for lack
-/// of buffer.
+/// Receive timeout. Replies are ready when `send` returns, so a timeout means that one was dropped
+/// for lack of buffer space.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 
-/// Room for the rules of a hundred nodes in one batch (about 200 bytes per directed pair) and for
-/// their answers.
+/// Socket buffer size, enough for one batch with the rules of a hundred nodes (about 200 bytes per
+/// directed link) and the replies.
 const BUFFER_BYTES: usize = 4 << 20;
 
-/// Dumps come in pieces of at most 32 KiB (`NLMSG_GOODSIZE` and the kernel's limit for dumps).
+/// Size of the buffer for one read. Dumps arrive in datagrams of at most 32 KiB (`NLMSG_GOODSIZE`
+/// and the kernel's limit for dumps).
 const PIECE_BYTES: usize = 64 << 10;
 
-/// Asks for large buffers. Beyond the limit that the administrator set only real root may go;
-/// within it the kernel grants what it likes. A batch that still does not fit is refused as a
-/// whole, with an error that says so.
+/// Requests large socket buffers. Only real root may exceed the system limit; other users get at
+/// most that limit. A batch that does not fit is rejected as a whole, with an explicit error.
 fn grow_buffers(socket: &OwnedFd) {
     if socket::setsockopt(socket, sockopt::SndBufForce, &BUFFER_BYTES).is_err() {
         let _ = socket::setsockopt(socket, sockopt::SndBuf, &BUFFER_BYTES);
@@ -52,7 +52,7 @@ fn grow_buffers(socket: &OwnedFd) {
     }
 }
 
-/// Switches on an option of level `SOL_NETLINK`; neither `nix` nor `rustix` knows any.
+/// Enables a `SOL_NETLINK` socket option, for which neither `nix` nor `rustix` has a wrapper.
 #[allow(unsafe_code, reason = "setsockopt of an option without a safe wrapper")]
 fn enable(socket: &OwnedFd, option: libc::c_int) -> nix::Result<()> {
     let on: libc::c_int = 1;
@@ -81,7 +81,7 @@ impl Netlink {
     /// Opens rtnetlink (links, addresses, routes, rules) in the calling thread's network namespace.
     ///
     /// # Errors
-    /// If the kernel gives no socket.
+    /// If the socket cannot be created.
     pub fn open() -> Result<Netlink> {
         Netlink::open_protocol(SockProtocol::NetlinkRoute, "rtnetlink")
     }
@@ -89,7 +89,7 @@ impl Netlink {
     /// Opens nfnetlink (nftables) in the calling thread's network namespace.
     ///
     /// # Errors
-    /// If the kernel has no netfilter or gives no socket.
+    /// If the kernel lacks netfilter, or the socket cannot be created.
     pub fn open_netfilter() -> Result<Netlink> {
         Netlink::open_protocol(SockProtocol::NetlinkNetFilter, "nfnetlink")
     }
@@ -119,33 +119,31 @@ impl Netlink {
         })
     }
 
-    /// Sends one request and returns what the kernel answered, without acknowledgements. A request
-    /// with `NLM_F_DUMP` returns the whole dump. `what` completes the sentence "kernel refused to
-    /// …".
+    /// Sends one request and returns the replies, without acknowledgements; with `NLM_F_DUMP`, the
+    /// whole dump. `action` describes the request in errors, after "the kernel refused to".
     ///
     /// # Errors
-    /// [`Error::Refused`] with the kernel's words if it has any, [`Error::System`] if the socket
-    /// fails.
+    /// [`Error::Refused`], with the kernel's message if it sent one, or [`Error::System`] if the
+    /// socket fails.
     pub fn request(&mut self, what: &str, message: Message) -> Result<Vec<Reply>> {
         self.batch(what, vec![message])
     }
 
-    /// Sends several requests in one datagram, acknowledged by the last one, and returns the
-    /// answers of all.
+    /// Sends several requests in one datagram, waits for the last one's acknowledgement and returns
+    /// all replies.
     ///
-    /// rtnetlink works them off one after another and goes on after an error; nfnetlink applies
-    /// what stands between `NFNL_MSG_BATCH_BEGIN` and `NFNL_MSG_BATCH_END` as a whole or not at
-    /// all.
+    /// rtnetlink processes the requests in order and continues after an error. nfnetlink applies
+    /// those between `NFNL_MSG_BATCH_BEGIN` and `NFNL_MSG_BATCH_END` atomically.
     ///
     /// # Errors
-    /// The first refusal, as in [`Netlink::request`].
+    /// The first error, as in [`NetlinkSocket::request`].
     pub fn batch(&mut self, what: &str, messages: Vec<Message>) -> Result<Vec<Reply>> {
         let last = messages.len().saturating_sub(1);
         self.batch_acknowledged_at(what, messages, last)
     }
 
-    /// Like [`Netlink::batch`] with the acknowledgement asked of message `at`: the end of an
-    /// nftables batch gives none.
+    /// Like [`NetlinkSocket::batch`], but requests the acknowledgement of message `ack_index`,
+    /// because the end of an nftables batch is not acknowledged.
     pub(crate) fn batch_acknowledged_at(
         &mut self,
         what: &str,
@@ -169,14 +167,13 @@ impl Netlink {
         self.answers(what, first, awaited)
     }
 
-    /// From now on this socket carries what the kernel sends by itself: overruns are no errors, and
-    /// [`Netlink::receive`] does not wait.
+    /// Prepares the socket for unsolicited messages, so that a buffer overrun is not an error.
     pub(crate) fn stream(&self) -> Result<()> {
         enable(&self.socket, libc::NETLINK_NO_ENOBUFS)
             .map_err(Error::system("disable overflow errors on a netlink socket"))
     }
 
-    /// What the kernel sent by itself; nothing if there is nothing.
+    /// Returns the unsolicited messages that are ready, without blocking.
     pub(crate) fn receive(&mut self, what: &str) -> Result<Vec<Reply>> {
         let mut piece = vec![0; PIECE_BYTES + PIECE_BYTES];
         match socket::recv(self.socket.as_raw_fd(), &mut piece, MsgFlags::MSG_DONTWAIT) {
@@ -186,7 +183,7 @@ impl Netlink {
         }
     }
 
-    /// Sends a message that is not answered unless it fails.
+    /// Sends a message without requesting an acknowledgement; the kernel replies only on error.
     pub(crate) fn tell(&mut self, what: &str, message: Message) -> Result<()> {
         self.sequence = self.sequence.wrapping_add(1);
         let datagram = message.finish(REQUEST, self.sequence);
@@ -195,8 +192,8 @@ impl Netlink {
         Ok(())
     }
 
-    /// Reads until the acknowledgement or the end of the dump `awaited`. Answers to requests before
-    /// `first` are left-overs of a refused one and are passed over.
+    /// Reads replies until the acknowledgement or end of dump with the sequence number `awaited`.
+    /// Replies before `first` are left over from a failed request and are skipped.
     fn answers(&mut self, what: &str, first: u32, awaited: u32) -> Result<Vec<Reply>> {
         let mut replies = Vec::new();
         let mut piece = vec![0; PIECE_BYTES];
@@ -238,8 +235,8 @@ impl AsFd for Netlink {
     }
 }
 
-/// The error an acknowledgement or an end of dump carries: a negative error number, then for an
-/// acknowledgement the request's header.
+/// Returns the error in an acknowledgement or end of dump, if any. The body holds a negated errno
+/// and, in an acknowledgement, the request's header.
 fn refusal(what: &str, reply: &Reply) -> Result<()> {
     let code = reply.body.first_chunk::<4>().map_or(0, |code| i32::from_ne_bytes(*code));
     if code == 0 {

@@ -1,8 +1,8 @@
-//! Traffic control: queueing disciplines, their classes, and the filter that picks one (`man 8 tc`,
+//! Configures traffic control: queueing disciplines, classes and filters (`man 8 tc`,
 //! linux/pkt_sched.h).
 //!
-//! Times go over the wire in ticks of 64 ns (`PSCHED_SHIFT`), or as nanoseconds where an attribute
-//! of 64 bits exists; shares as parts of 2^32.
+//! Times are encoded in ticks of 64 ns (`PSCHED_SHIFT`), or in nanoseconds where a 64-bit attribute
+//! exists. Probabilities are scaled to 2^32.
 
 use std::net::Ipv4Addr;
 
@@ -10,12 +10,12 @@ use super::socket::{CREATE, EXCLUSIVE, Netlink, REPLACE};
 use super::wire::Message;
 use crate::Result;
 
-/// Where a qdisc or a class is: `major:minor`.
+/// The `major:minor` handle of a qdisc or class.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Handle(u32);
 
 impl Handle {
-    /// Of a qdisc (minor 0) or of a class of it.
+    /// Creates the handle of a qdisc (`minor` 0) or of one of its classes.
     #[must_use]
     pub const fn new(major: u16, minor: u16) -> Handle {
         Handle((major as u32) << 16 | minor as u32)
@@ -23,63 +23,62 @@ impl Handle {
 
     /// The parent of an interface's root qdisc.
     pub const ROOT: Handle = Handle(u32::MAX);
-    /// Left to the kernel.
+    /// The unspecified handle, which lets the kernel choose.
     pub const ANY: Handle = Handle(0);
 }
 
-/// A qdisc of one kind, with what is to be known of it.
+/// A queueing discipline with its parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Qdisc {
-    /// Hierarchical token bucket: passes what no filter gives a class at once. Its packets are
-    /// measured without their Ethernet header.
+    /// Hierarchical token bucket. Unclassified packets pass immediately, and packet sizes exclude
+    /// the Ethernet header.
     Htb,
-    /// Token bucket.
+    /// Token bucket filter, which limits the rate.
     Tbf(Bucket),
-    /// Delay, loss and damage.
+    /// Network emulator, for delay, loss and corruption.
     Netem(Netem),
 }
 
-/// A token bucket of one full packet.
+/// The parameters of a token bucket filter whose burst is one full-size packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bucket {
-    /// Its pace.
+    /// The rate limit, in bytes per second.
     pub bytes_per_s: u64,
-    /// What may wait in front of it, in bytes.
+    /// Capacity of the queue, in bytes.
     pub queue_bytes: u32,
 }
 
-/// What netem does to packets. Shares are parts of 2^32.
+/// The parameters of a netem qdisc. Probabilities are scaled to 2^32.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Netem {
-    /// Delay of each packet.
+    /// Base delay of each packet, in nanoseconds.
     pub delay_ns: i64,
-    /// How far the delay of a packet is from that: at most so much, evenly; with `table`, as that
-    /// says.
+    /// Maximum deviation from the base delay if it is uniform; otherwise the scale of `table`.
     pub spread_ns: i64,
-    /// Multiples of the spread, in 8192ths, of which each packet draws one.
+    /// Delay distribution, in units of 1/8192 of the spread; each packet samples one entry.
     pub table: Vec<i16>,
-    /// Whether packets stay in order whatever their delays.
+    /// Whether packet order is preserved despite varying delays.
     pub in_order: bool,
-    /// Loss.
+    /// The packet loss model.
     pub loss: Loss,
-    /// Packets of which a bit is turned.
+    /// Probability that a bit of a packet is flipped.
     pub corrupt: u32,
 }
 
-/// Which packets netem loses.
+/// A netem packet loss model. Probabilities are scaled to 2^32.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
-    /// Each by itself.
+    /// Independent loss with this probability.
     Random(u32),
-    /// Gilbert–Elliott: the link is good or bad.
+    /// The Gilbert–Elliott model, with a good and a bad state.
     Bursts {
-        /// From good to bad, at each packet.
+        /// Probability per packet of moving from the good to the bad state.
         enter: u32,
-        /// From bad to good, at each packet.
+        /// Probability per packet of moving from the bad to the good state.
         leave: u32,
-        /// Packets that pass a bad link.
+        /// Probability that a packet passes in the bad state.
         bad_passes: u32,
-        /// Packets lost on a good link.
+        /// Probability that a packet is lost in the good state.
         good_loses: u32,
     },
 }
@@ -90,16 +89,16 @@ impl Default for Loss {
     }
 }
 
-/// A delay that is one spread longer, in a table (`NETEM_DIST_SCALE`).
+/// The delay table entry that adds one full spread (`NETEM_DIST_SCALE`).
 pub const ONE_SPREAD: i16 = 8192;
-/// The longest spread, in nanoseconds: netem takes a longer one for this (`netem_change`).
+/// Maximum spread in nanoseconds; netem clamps larger values (`netem_change`).
 pub const SPREAD_NS_MAX: i64 = i32::MAX as i64;
 
-// linux/rtnetlink.h
+// Constants from linux/rtnetlink.h.
 const ATTRIBUTE_KIND: u16 = 1;
 const ATTRIBUTE_OPTIONS: u16 = 2;
 const ATTRIBUTE_SIZE_TABLE: u16 = 8;
-// linux/pkt_sched.h
+// Constants from linux/pkt_sched.h.
 const SIZE_TABLE_BASE: u16 = 1;
 const HTB_CLASS: u16 = 1;
 const HTB_INIT: u16 = 2;
@@ -118,32 +117,31 @@ const NETEM_DELAY64: u16 = 10;
 const NETEM_SPREAD64: u16 = 11;
 const NETEM_LOSS_BURSTS: u16 = 2;
 const LINK_LAYER_ETHERNET: u8 = 1;
-// linux/pkt_cls.h
+// Constants from linux/pkt_cls.h.
 const U32_CLASS: u16 = 1;
 const U32_SELECTOR: u16 = 5;
 const U32_TERMINAL: u8 = 1;
 const ETHERTYPE_IPV4: u16 = 0x0800;
 
-/// Offset of the source in the IPv4 header (RFC 791, section 3.1).
+/// Offset of the source address in the IPv4 header (RFC 791, section 3.1).
 const SOURCE: u32 = 12;
 const ETHERNET_HEADER: i32 = 14;
-/// A full packet.
+/// Size of a full-MTU packet.
 const PACKET_BYTES: u32 = 1500;
-/// 80 Gbit/s: no veth pair is faster, so a class of this pace holds nothing back.
+/// A rate of 80 Gbit/s, faster than any veth pair, so that an HTB class never throttles.
 const FREE_BYTES_PER_S: u64 = 10_000_000_000;
-/// 10 ms at that pace, in ticks.
+/// Burst size of an unthrottled class: 10 ms, in ticks.
 const FREE_BUCKET: u32 = 10_000_000 / 64;
-/// Of the even table: a thousand different delays.
+/// Step between the entries of the uniform delay table, which gives about a thousand delays.
 const EVEN_STEP: usize = 16;
-/// Packets that netem may hold: a second of 100,000 a second. Beyond, it drops.
+/// Netem's queue limit, one second at 100,000 packets per second; it drops any more.
 const NETEM_PACKETS: u32 = 100_000;
 
 impl Netlink {
-    /// Makes a qdisc below `parent`, or changes the parameters of the one that is there, which
-    /// keeps what is queued in it.
+    /// Creates a qdisc below `parent`, or updates the existing one and keeps its queued packets.
     ///
     /// # Errors
-    /// If the kernel has no such kind, or another is there under that handle.
+    /// If the kernel lacks this kind of qdisc, or `handle` belongs to another kind.
     pub fn set_qdisc(
         &mut self,
         link: u32,
@@ -158,10 +156,10 @@ impl Netlink {
         Ok(())
     }
 
-    /// Removes a qdisc with what is queued in it.
+    /// Deletes the qdisc below `parent`, dropping its queued packets.
     ///
     /// # Errors
-    /// If there is none.
+    /// If there is no such qdisc.
     pub fn delete_qdisc(&mut self, link: u32, parent: Handle) -> Result<()> {
         let request =
             Message::new(libc::RTM_DELQDISC, 0).fixed(&place(link, Handle::ANY, parent, 0));
@@ -169,10 +167,10 @@ impl Netlink {
         Ok(())
     }
 
-    /// Makes a class of an HTB qdisc that holds nothing back by itself.
+    /// Adds a class without an effective rate limit to the HTB qdisc `parent`.
     ///
     /// # Errors
-    /// If the qdisc is none of HTB, or has that class.
+    /// If `parent` is not an HTB qdisc, or the class already exists.
     pub fn add_class(&mut self, link: u32, parent: Handle, class: Handle) -> Result<()> {
         let request = Message::new(libc::RTM_NEWTCLASS, CREATE | EXCLUSIVE)
             .fixed(&place(link, class, parent, 0))
@@ -187,10 +185,11 @@ impl Netlink {
         Ok(())
     }
 
-    /// Sends what comes from `source` to a class. `preference` names the filter.
+    /// Adds a filter that sends packets from `source` to `class`. `preference` identifies the
+    /// filter.
     ///
     /// # Errors
-    /// If the kernel has no u32 classifier, or a filter of that preference is there.
+    /// If the kernel lacks the u32 classifier, or `preference` is in use.
     pub fn add_source_filter(
         &mut self,
         link: u32,
@@ -214,10 +213,10 @@ impl Netlink {
         Ok(())
     }
 
-    /// Takes that filter away.
+    /// Deletes the filter identified by `preference`.
     ///
     /// # Errors
-    /// If there is none.
+    /// If there is no such filter.
     pub fn delete_filter(&mut self, link: u32, parent: Handle, preference: u16) -> Result<()> {
         let request = Message::new(libc::RTM_DELTFILTER, 0).fixed(&place(
             link,
@@ -231,7 +230,7 @@ impl Netlink {
 }
 
 impl Qdisc {
-    /// Its name in the kernel.
+    /// Returns the kernel's name for this kind of qdisc.
     #[must_use]
     pub fn kind(&self) -> &'static str {
         match self {
@@ -265,7 +264,8 @@ impl Qdisc {
 }
 
 impl Bucket {
-    /// `struct tc_tbf_qopt`: rate, peak rate, limit, and two that attributes say better.
+    /// Appends a `struct tc_tbf_qopt` (rate, peak rate, limit); attributes supersede its other two
+    /// fields.
     fn describe(&self, options: Message) -> Message {
         let parameters =
             [&rate(self.bytes_per_s)[..], &[0; 12], &numbers(&[self.queue_bytes, 0, 0])].concat();
@@ -277,15 +277,15 @@ impl Bucket {
 }
 
 impl Netem {
-    /// `struct tc_netem_qopt`: delay, limit, loss, gap, duplicates, spread; then attributes. All
-    /// that a change may set is said each time: what is left out keeps its old value.
+    /// Appends a `struct tc_netem_qopt` (delay, limit, loss, gap, duplication, jitter) and
+    /// attributes. Every setting is sent each time, because omitted ones keep their old value.
     fn describe(&self, options: Message) -> Message {
         let random = match self.loss {
             Loss::Random(share) => share,
             Loss::Bursts { .. } => 0,
         };
-        // A pace of 4 GB/s: netem counts each packet's delay from the end of the one before it as
-        // soon as there is a pace.
+        // Setting a rate (here 4 GB/s) preserves order: netem then schedules each packet after the
+        // previous one.
         let pace = if self.in_order { u32::MAX } else { 0 };
         let options = options
             .fixed(&numbers(&[0, NETEM_PACKETS, random, 0, 0, 0]))
@@ -311,13 +311,14 @@ impl Netem {
     }
 }
 
-/// The table of a netem that has none of its own: without a table it would keep the one before.
+/// Returns a uniform delay table. It must be sent explicitly, or netem would keep its previous
+/// table.
 fn even_spread() -> Vec<i16> {
     (-ONE_SPREAD..=ONE_SPREAD).step_by(EVEN_STEP).collect()
 }
 
-/// `struct tcmsg`: family, padding, link, handle, parent, and for a filter its preference and
-/// protocol.
+/// Encodes a `struct tcmsg`: family, padding, interface, handle, parent and, for a filter, its
+/// preference and protocol.
 fn place(link: u32, handle: Handle, parent: Handle, info: u32) -> [u8; 20] {
     let mut part = [0; 20];
     part[4..].copy_from_slice(&numbers(&[link, handle.0, parent.0, info]));
@@ -328,15 +329,15 @@ fn filter(preference: u16) -> u32 {
     u32::from(preference) << 16 | u32::from(ETHERTYPE_IPV4.to_be())
 }
 
-/// `struct tc_htb_opt`: rate, ceiling, their buckets, quantum, level, priority.
+/// Encodes a `struct tc_htb_opt`: rate, ceiling, their burst sizes, quantum, level and priority.
 fn htb_class() -> Vec<u8> {
     let free = rate(FREE_BYTES_PER_S);
     let rest = [FREE_BUCKET, FREE_BUCKET, 4 * PACKET_BYTES, 0, 0];
     [&free[..], &free[..], &numbers(&rest)].concat()
 }
 
-/// `struct tc_ratespec`: cell, link layer, overhead, alignment, least size, bytes a second as far
-/// as they fit.
+/// Encodes a `struct tc_ratespec`: cell size, link layer, overhead, alignment, minimum packet size
+/// and the rate, saturated to 32 bits.
 fn rate(bytes_per_s: u64) -> [u8; 12] {
     let mut part = [0; 12];
     part[1] = LINK_LAYER_ETHERNET;
@@ -344,8 +345,8 @@ fn rate(bytes_per_s: u64) -> [u8; 12] {
     part
 }
 
-/// `struct tc_sizespec`: cell and size shifts, alignment, overhead, link layer, two sizes, number
-/// of entries. It makes all qdiscs below count packets without the Ethernet header.
+/// Encodes a `struct tc_sizespec` whose negative overhead makes all child qdiscs count packet sizes
+/// without the Ethernet header.
 fn size_table() -> [u8; 24] {
     let mut part = [0; 24];
     part[4..8].copy_from_slice(&(-ETHERNET_HEADER).to_ne_bytes());
@@ -353,7 +354,7 @@ fn size_table() -> [u8; 24] {
     part
 }
 
-/// `struct tc_u32_sel` with one `struct tc_u32_key`: the source address, as a whole.
+/// Encodes a `struct tc_u32_sel` with one `struct tc_u32_key` that matches the full source address.
 fn selector(source: Ipv4Addr) -> [u8; 32] {
     let mut part = [0; 32];
     (part[0], part[2]) = (U32_TERMINAL, 1);
@@ -372,7 +373,7 @@ mod tests {
     use super::super::wire::{HEADER, attributes};
     use super::*;
 
-    /// The table of delays in the description of a netem.
+    /// Returns the delay table in the encoded form of `netem`.
     fn table_of(netem: &Netem) -> Vec<i16> {
         let told = netem.describe(Message::new(0, 0)).finish(0, 0);
         let options = attributes(&told[HEADER + 24..]);

@@ -1,26 +1,26 @@
-//! Netlink messages as bytes (RFC 3549; `man 7 netlink`): a 16-byte header, a fixed part, then
-//! attributes of type, length and value, everything padded to four bytes and in the machine's byte
-//! order unless said otherwise.
+//! Encodes and parses netlink messages (RFC 3549; `man 7 netlink`). A message is a 16-byte header,
+//! a fixed part and type-length-value attributes, all padded to four bytes and in native byte order
+//! unless stated otherwise.
 
 use std::net::Ipv4Addr;
 
-/// Bytes of a message header: length, kind, flags, sequence, port.
+/// Size of a message header: length, type, flags, sequence number and port ID.
 pub(crate) const HEADER: usize = 16;
 const ATTRIBUTE_HEADER: usize = 4;
-/// Set on attributes that hold attributes.
+/// `NLA_F_NESTED`: the attribute contains other attributes.
 const NESTED: u16 = 0x8000;
 /// The two top bits of an attribute's type are flags.
 const TYPE_MASK: u16 = 0x3fff;
 
-/// One message under construction.
+/// A builder for an outgoing netlink message.
 #[derive(Clone, Debug)]
 pub struct Message {
     bytes: Vec<u8>,
 }
 
 impl Message {
-    /// A message of `kind` (`RTM_…`, or subsystem and kind of nfnetlink) with `NLM_F_…` flags and
-    /// no body.
+    /// Creates an empty message of type `kind` (`RTM_…`, or an nfnetlink subsystem and type) with
+    /// `NLM_F_…` flags.
     #[must_use]
     pub fn new(kind: u16, flags: u16) -> Message {
         let mut bytes = vec![0; HEADER];
@@ -29,7 +29,7 @@ impl Message {
         Message { bytes }
     }
 
-    /// Appends a fixed part (a C structure), padded.
+    /// Appends the bytes of a C structure, padded to four bytes.
     #[must_use]
     pub fn fixed(mut self, part: &[u8]) -> Message {
         self.bytes.extend_from_slice(part);
@@ -37,37 +37,37 @@ impl Message {
         self
     }
 
-    /// Appends an attribute.
+    /// Appends an attribute of type `kind` with a raw value.
     #[must_use]
     pub fn attribute(self, kind: u16, value: &[u8]) -> Message {
         self.nest_as(kind, |inner| inner.fixed_unpadded(value))
     }
 
-    /// Appends a 32-bit number in the machine's byte order, as rtnetlink wants it.
+    /// Appends a `u32` attribute in native byte order, as rtnetlink expects.
     #[must_use]
     pub fn u32(self, kind: u16, value: u32) -> Message {
         self.attribute(kind, &value.to_ne_bytes())
     }
 
-    /// Appends a 32-bit number in network byte order, as nfnetlink wants it.
+    /// Appends a `u32` attribute in network byte order, as nfnetlink expects.
     #[must_use]
     pub fn be32(self, kind: u16, value: u32) -> Message {
         self.attribute(kind, &value.to_be_bytes())
     }
 
-    /// Appends a text that ends in NUL.
+    /// Appends a NUL-terminated string attribute.
     #[must_use]
     pub fn text(self, kind: u16, value: &str) -> Message {
         self.nest_as(kind, |inner| inner.fixed_unpadded(value.as_bytes()).fixed_unpadded(&[0]))
     }
 
-    /// Appends an address.
+    /// Appends an IPv4 address attribute.
     #[must_use]
     pub fn address(self, kind: u16, value: Ipv4Addr) -> Message {
         self.attribute(kind, &value.octets())
     }
 
-    /// Appends an attribute that holds what `build` appends.
+    /// Appends a nested attribute whose content `build` appends.
     #[must_use]
     pub fn nest(self, kind: u16, build: impl FnOnce(Message) -> Message) -> Message {
         self.nest_as(kind | NESTED, build)
@@ -94,12 +94,12 @@ impl Message {
         self.bytes.resize(self.bytes.len().next_multiple_of(4), 0);
     }
 
-    /// The `NLM_F_…` flags given so far.
+    /// Returns the `NLM_F_…` flags set so far.
     pub(crate) fn flags(&self) -> u16 {
         u16::from_ne_bytes([self.bytes[6], self.bytes[7]])
     }
 
-    /// The finished bytes, with more flags and a sequence number.
+    /// Fills in the length, additional flags and sequence number, and returns the encoded message.
     pub(crate) fn finish(mut self, more_flags: u16, sequence: u32) -> Vec<u8> {
         let flags = self.flags() | more_flags;
         let length = u32::try_from(self.bytes.len()).expect("a message is far below 4 GiB");
@@ -110,29 +110,30 @@ impl Message {
     }
 }
 
-/// A message that was received.
+/// A netlink message received from the kernel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
-    /// `RTM_…`, `NLMSG_…`, or subsystem and kind.
+    /// The message type: `RTM_…`, `NLMSG_…`, or an nfnetlink subsystem and type.
     pub kind: u16,
-    /// `NLM_F_…`.
+    /// The `NLM_F_…` flags.
     pub flags: u16,
-    /// The number of the request it answers.
+    /// Sequence number of the request that this message answers.
     pub sequence: u32,
-    /// Everything after the header.
+    /// The bytes after the header.
     pub body: Vec<u8>,
 }
 
 impl Reply {
-    /// The attributes after a fixed part of `fixed` bytes; none if the body is shorter.
+    /// Returns the attributes that follow a fixed part of `fixed` bytes; empty if the body is
+    /// shorter.
     #[must_use]
     pub fn attributes(&self, fixed: usize) -> Attributes<'_> {
         attributes(self.body.get(fixed.next_multiple_of(4)..).unwrap_or_default())
     }
 }
 
-/// Splits a datagram into messages. A cut or nonsensical length ends it: the kernel does not send
-/// such.
+/// Splits a datagram into messages. Parsing stops at a truncated or invalid length, which the
+/// kernel never sends.
 #[must_use]
 pub fn messages(mut datagram: &[u8]) -> Vec<Reply> {
     let mut found = Vec::new();
@@ -150,20 +151,21 @@ pub fn messages(mut datagram: &[u8]) -> Vec<Reply> {
     found
 }
 
-/// The attributes in `bytes`.
+/// Returns an iterator over the netlink attributes in `bytes`.
 #[must_use]
 pub fn attributes(bytes: &[u8]) -> Attributes<'_> {
     Attributes { rest: bytes }
 }
 
-/// Iterates over attributes as (type without flags, value); ends at the first impossible length.
+/// An iterator over netlink attributes as (type without flags, value); it stops at an invalid
+/// length.
 #[derive(Clone, Debug)]
 pub struct Attributes<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Attributes<'a> {
-    /// The first attribute of `kind`.
+    /// Returns the value of the first attribute of type `kind`.
     #[must_use]
     pub fn find(mut self, kind: u16) -> Option<&'a [u8]> {
         Iterator::find(&mut self, |(found, _)| *found == kind).map(|(_, value)| value)

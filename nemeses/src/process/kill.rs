@@ -1,6 +1,6 @@
-//! `kill -9` of a node: a signal to its init and to every process, and the kernel kills the whole
-//! pid namespace before the init's end can be seen (`zap_pid_ns_processes`). So an end that is seen
-//! proves that nothing of the node runs any more.
+//! Kills a node by sending SIGKILL to its init and all its processes. The kernel kills the whole
+//! PID namespace before init's exit becomes visible (`zap_pid_ns_processes`), so that exit proves
+//! that nothing of the node is running.
 
 use std::time::{Duration, Instant};
 
@@ -12,22 +12,22 @@ use crate::patience::Patience;
 use crate::pidfd::Pidfd;
 use crate::process_table::processes_of;
 
-/// What a kill did, and its proof.
+/// The result of killing a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Killed {
-    /// Whether the node was seen to be dead within the bound.
+    /// Whether the node's exit was observed before the timeout.
     pub ok: bool,
-    /// Its init.
+    /// PID of the node's init process.
     pub init_pid: u32,
-    /// How many processes it had besides; 0 also if the init was dead already.
+    /// Number of processes other than init; 0 if init was already dead.
     pub n_processes: usize,
-    /// From the signal to the proof.
+    /// Time from the signal to the observed exit or the timeout, in microseconds.
     pub duration_us: u64,
 }
 
-/// Kills the pid namespace of `init_pid` and waits at most `bound` until all of it is dead. A
-/// namespace that is dead already is killed as well.
+/// Kills the PID namespace of `init_pid` and waits up to `timeout` for all its processes to exit.
+/// Succeeds if the namespace is already dead.
 ///
 /// # Errors
 /// If the kernel forbids the signal, or `/proc` cannot be read.
@@ -35,11 +35,11 @@ pub fn kill(init_pid: u32, bound: Duration) -> Result<Killed> {
     kill_and(init_pid, bound, || ())
 }
 
-/// The same, with something that has to be done between the signal and the end: a process that
-/// waits for its disk dies when the disk has answered.
+/// Like [`kill`], but calls `after_signal` between sending the signals and waiting. This lets the
+/// caller complete pending disk requests, which would block a process from dying.
 ///
-/// Every process has the signal by then, so that none of them sees what is done. The init's alone
-/// would not do: it is the init that kills the others, when it comes to run.
+/// By then every process has been signalled directly, so none observes the callback's effects.
+/// Signalling only init would not suffice, because init kills the others only once it is scheduled.
 ///
 /// # Errors
 /// As [`kill`].

@@ -1,11 +1,11 @@
-//! The processes of a node: who they are, killing them, stopping them.
+//! Finds, kills and pauses the processes of a node.
 //!
-//! A node is a pid namespace with an init of ours as its pid 1. The kernel kills everything in a
-//! namespace whose pid 1 dies, so one signal kills a node with however many processes; and nothing
-//! that ever started in it can leave, so they can be found.
+//! A node is a PID namespace with Squall's init as PID 1. When PID 1 dies, the kernel kills the
+//! whole namespace, so one signal kills a node with any number of processes. No process can leave
+//! the namespace, so all of them can be found.
 //!
-//! - [`mod@kill`]: the whole namespace dies, and is seen to be dead
-//! - [`mod@pause`]: everything but the init stops, and is seen to have stopped
+//! - [`mod@kill`]: kills the whole namespace and verifies that it is dead
+//! - [`mod@pause`]: stops all processes except init and verifies that they are stopped
 
 pub mod kill;
 pub mod pause;
@@ -17,7 +17,7 @@ use crate::Result;
 use crate::pidfd::Pidfd;
 pub use crate::process_table::processes_of;
 
-/// The signals a harness sends.
+/// A signal that the harness can send to a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Signal {
     /// SIGKILL.
@@ -26,10 +26,10 @@ pub enum Signal {
     Terminate,
 }
 
-/// Sends a signal; `false` if there is no such process (any more).
+/// Sends a signal to `pid`; returns `false` if the process does not exist.
 ///
 /// # Errors
-/// If the kernel forbids it.
+/// If the caller is not permitted to signal the process.
 pub fn signal(pid: u32, signal: Signal) -> Result<bool> {
     let signal = match signal {
         Signal::Kill => rustix::process::Signal::KILL,

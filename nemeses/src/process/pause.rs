@@ -1,15 +1,15 @@
-//! Pausing a node: SIGSTOP to every process but its init.
+//! Pauses a node by sending SIGSTOP to every process except its init.
 //!
-//! SIGSTOP is asynchronous (measured 2 to 31 ms until it shows), and a process may start another
-//! between the look at the table and its own stop. So the table is read again until everything in
-//! it is stopped, and then once more: what was stopped before that last look has started nothing
-//! since, and nobody can be missing from it. The init goes on, so that it can reap and can be
-//! killed. The node's network goes on too: its peers see a stall, not a reset.
+//! SIGSTOP is asynchronous (measured at 2 to 31 ms), and a process may fork between a scan of the
+//! process table and its own stop. The table is therefore scanned until all processes are stopped,
+//! and then once more to confirm that none was missed. Init keeps running, so that it can reap
+//! children and be killed. The node's network stack also keeps running, so peers see a stall rather
+//! than a reset.
 //!
-//! One kind of process never shows that it is stopped: the parent of a `vfork` (which
-//! `posix_spawn`, and so Rust's and Go's standard libraries, use) sleeps without interruption until
-//! its child execs, and a child that was stopped before that does not. The stop has reached such a
-//! parent; it cannot run a line before it takes it. So it counts as stopped.
+//! The parent of a `vfork` (used by `posix_spawn`, and so by the Rust and Go standard libraries)
+//! never appears as stopped if its child was stopped before `exec`, because it sleeps
+//! uninterruptibly until then. It must handle the pending SIGSTOP before it runs again, so it
+//! counts as stopped.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -22,29 +22,28 @@ use crate::patience::Patience;
 use crate::pidfd::Pidfd;
 use crate::process_table::{Process, family, has_stop_pending};
 
-/// First pause between two looks at the table; it doubles.
+/// Initial interval between scans of the process table; it doubles after each scan.
 const LOOK_MIN: Duration = Duration::from_micros(100);
 const LOOK_MAX: Duration = Duration::from_millis(5);
 
-/// What stopping or continuing a node did, and its proof.
+/// The result of pausing or resuming a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Paused {
-    /// Whether every process was seen to be stopped (or none, after a continue) within the bound,
-    /// and there was one.
+    /// Whether the node has processes and all reached the requested state before the timeout.
     pub ok: bool,
-    /// The processes, by the numbers that we see.
+    /// PIDs of the node's processes, in the caller's namespace.
     pub processes: Vec<u32>,
-    /// Those that are not as they should be.
+    /// PIDs of the processes that are not in the requested state.
     pub unlike: Vec<u32>,
-    /// Looks at the process table.
+    /// Number of scans of the process table.
     pub rounds: u32,
-    /// From the first look to the proof.
+    /// Time from the first scan to the last, in microseconds.
     pub duration_us: u64,
 }
 
-/// Stops every process in the pid namespace of `init_pid` but the init, and waits at most `bound`
-/// until all of them show it.
+/// Stops every process except init in the PID namespace of `init_pid`, and waits up to `timeout`
+/// until all are stopped.
 ///
 /// # Errors
 /// If the kernel forbids the signal, or `/proc` cannot be read.
@@ -52,8 +51,8 @@ pub fn pause(init_pid: u32, bound: Duration) -> Result<Paused> {
     pause_and(init_pid, bound, || ())
 }
 
-/// The same, with something that has to be done when nobody runs any more: a process that waits for
-/// its disk shows that it is stopped when the disk has answered, and does not see the answer.
+/// Like [`pause`], but calls `on_quiescent` once no process is running. This lets the caller
+/// complete pending disk requests: a process blocked on one then stops without seeing the result.
 ///
 /// # Errors
 /// As [`pause`].
@@ -61,19 +60,18 @@ pub fn pause_and(init_pid: u32, bound: Duration, at_rest: impl FnOnce()) -> Resu
     bring(init_pid, Signal::STOP, not_stopped, bound, at_rest)
 }
 
-/// Continues every process in the pid namespace of `init_pid`, and waits at most `bound` until none
-/// shows that it is stopped.
+/// Resumes every process in the PID namespace of `init_pid`, and waits up to `timeout` until none
+/// is stopped.
 ///
 /// # Errors
 /// If the kernel forbids the signal, or `/proc` cannot be read.
 pub fn resume(init_pid: u32, bound: Duration) -> Result<Paused> {
-    // To all of them, whatever they show: who has not taken the stop yet would take it afterwards.
-    // A continue cancels it.
+    // Signal all processes regardless of state, because SIGCONT also cancels a pending SIGSTOP.
     send(&pids(&family(init_pid)?), init_pid, Signal::CONT)?;
     bring(init_pid, Signal::CONT, still_stopped, bound, || ())
 }
 
-/// Whether the node has processes and all of them are stopped.
+/// Returns whether the node has processes and all of them are stopped.
 ///
 /// # Errors
 /// If `/proc` cannot be read.
@@ -83,9 +81,9 @@ pub fn is_paused(init_pid: u32) -> Result<bool> {
     Ok(stopped && pids(&family(init_pid)?) == pids(&family_now))
 }
 
-/// Signals whoever is not as wanted until a look at the table finds nobody; after a stop, until a
-/// second look finds the same processes. `at_rest` is called when a look finds nobody who is
-/// neither stopped nor waits for a disk, or at the end.
+/// Signals the processes that `find_pending` returns until there are none; for SIGSTOP, until a
+/// second scan also finds the same processes. Calls `on_quiescent` once all are stopped or in
+/// uninterruptible sleep, or else before returning.
 fn bring(
     init_pid: u32,
     signal: Signal,
@@ -120,8 +118,8 @@ fn bring(
     unreachable!("a look takes microseconds, so the bound comes before four billion of them")
 }
 
-/// Sends the signal to those that still are the node's once they are held by descriptor: a number
-/// may have changed hands since the look.
+/// Signals those PIDs that still belong to the node after their pidfds are opened, because a PID
+/// may have been reused since the scan.
 fn send(to: &[u32], init_pid: u32, signal: Signal) -> Result<()> {
     let mut held = Vec::new();
     for pid in to {
@@ -140,20 +138,20 @@ fn pids(family: &[Process]) -> Vec<u32> {
     family.iter().map(|process| process.pid).collect()
 }
 
-/// Whether none of its threads runs a line before its disk answers: each is stopped, or waits and
-/// cannot be woken by a signal.
+/// Returns whether every thread is stopped or in uninterruptible sleep, as when waiting for the
+/// disk.
 fn is_at_rest(process: &Process) -> bool {
     process.states.iter().all(|state| is_stop(*state) || *state == 'D')
 }
 
-/// Processes that may still run a line.
+/// Returns the PIDs of the processes that may still execute code.
 fn not_stopped(family: &[Process]) -> Vec<u32> {
     let mut still: Vec<u32> = family
         .iter()
         .filter(|process| process.states.iter().all(|state| is_stop(*state)))
         .map(|process| process.pid)
         .collect();
-    // A parent that waits for such a parent is one too.
+    // Repeat, because a `vfork` parent may itself be a `vfork` child.
     while let Some(parent) = family.iter().find(|process| {
         !still.contains(&process.pid) && waits_for_stopped_child(process, family, &still)
     }) {
@@ -162,8 +160,8 @@ fn not_stopped(family: &[Process]) -> Vec<u32> {
     family.iter().map(|process| process.pid).filter(|pid| !still.contains(pid)).collect()
 }
 
-/// A process in `vfork`: the stop has reached it, and what does not show it sleeps without
-/// interruption.
+/// Returns whether a process is blocked in `vfork` on a stopped child: it has received SIGSTOP, and
+/// its other threads sleep uninterruptibly.
 fn waits_for_stopped_child(process: &Process, family: &[Process], still: &[u32]) -> bool {
     let has_stopped_child =
         family.iter().any(|child| child.parent == process.pid && still.contains(&child.pid));
@@ -181,7 +179,7 @@ fn still_stopped(family: &[Process]) -> Vec<u32> {
         .collect()
 }
 
-/// Stopped by a signal, or by a tracer.
+/// Returns whether a `/proc` state letter means stopped by a signal or a tracer.
 fn is_stop(state: char) -> bool {
     matches!(state, 'T' | 't')
 }

@@ -1,4 +1,5 @@
-//! The switch without its devices and its clock: frames and moments in, deliveries out.
+//! Implements the switch's packet processing without I/O or clock: it takes frames and timestamps
+//! and produces deliveries.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -16,13 +17,13 @@ use super::table::{LinkCounts, Table};
 use crate::link::Quality;
 use crate::ordered::Gather;
 
-/// Where frames go.
+/// The destination of the frames that the switch delivers.
 pub(super) trait Deliver {
-    /// Hands a frame to an end; false if its device does not take it.
+    /// Delivers a frame to endpoint `to`; returns `false` if its device rejects it.
     fn deliver(&mut self, to: usize, frame: &[u8]) -> bool;
 }
 
-/// Everything that the switch knows.
+/// The complete forwarding state of the switch.
 #[derive(Debug)]
 pub(super) struct Engine {
     seed: u64,
@@ -38,7 +39,7 @@ pub(super) struct Engine {
     capture: Option<Capture>,
 }
 
-/// A frame between two known ends.
+/// The source and destination endpoint indices of a frame, and the current time.
 #[derive(Clone, Copy)]
 struct Way {
     from: usize,
@@ -72,7 +73,7 @@ impl Engine {
         self.log.packets()
     }
 
-    /// Writes packets with another writer, or none, and returns the one before.
+    /// Starts, replaces or stops the packet capture, and returns the previous one.
     pub(super) fn capture(&mut self, capture: Option<Capture>) -> Option<Capture> {
         std::mem::replace(&mut self.capture, capture)
     }
@@ -81,13 +82,13 @@ impl Engine {
         self.waiting.next_due_ns().into_iter().chain(self.gate.next_end_ns()).min()
     }
 
-    /// Has every packet with a payload that is about to enter a link asked about from now on; none
-    /// is held longer than `bound_ns`.
+    /// Installs a trigger that may hold any packet with a payload, for at most `max_hold_ns`.
     pub(super) fn ask(&mut self, asker: Asker, bound_ns: u64) {
         self.gate.ask(asker, bound_ns);
     }
 
-    /// Lets a held packet go, and those behind it, in order; `None` if it is not held any more.
+    /// Releases a held packet and those behind it, in order; returns `None` if it is no longer
+    /// held.
     pub(super) fn release(
         &mut self,
         number: u64,
@@ -106,15 +107,16 @@ impl Engine {
                 let is_new = |(cause, n): &(&Cause, &u64)| lost_before.get(cause) != Some(n);
                 lost = self.count(way).lost.iter().find(is_new).map(|(cause, _)| *cause);
             } else {
-                // As if they came now: they may be waited for, too.
+                // Treat the following packets as new arrivals, so that the trigger may hold them
+                // too.
                 self.come(way, &mut frame, &layout, out);
             }
         }
         Some(Released { held_us: now_ns.saturating_sub(hold.since_ns) / 1000, n_behind, lost })
     }
 
-    /// Puts a new table in force, at once and for all links. What waits on a link that delays less
-    /// now is brought forward, in order. Returns how many connections were reset.
+    /// Replaces the qualities of all links and returns the number of connections reset. If a link's
+    /// delay shrinks, its pending packets are rescheduled earlier, in order.
     pub(super) fn turn(&mut self, table: Arc<Table>, now_ns: u64, out: &mut impl Deliver) -> u32 {
         let before = std::mem::replace(&mut self.table, table);
         let n = self.addresses.len();
@@ -143,7 +145,7 @@ impl Engine {
         n_reset
     }
 
-    /// Takes a frame that the end at place `from` sent.
+    /// Processes a frame sent by the endpoint with index `from`.
     pub(super) fn take(
         &mut self,
         from: usize,
@@ -151,8 +153,8 @@ impl Engine {
         now_ns: u64,
         out: &mut impl Deliver,
     ) {
-        // What is no IPv4 has no route here, as in the kernel's star: solicitations of IPv6
-        // routers, mostly.
+        // Ignore non-IPv4 frames, mostly IPv6 router solicitations; the kernel router has no route
+        // for them either.
         let Some(layout) = packet::layout(frame) else { return };
         if let Some(capture) = &mut self.capture {
             capture.add(from, now_ns, frame);
@@ -164,7 +166,7 @@ impl Engine {
         self.come(Way { from, to, now_ns }, frame, &layout, out);
     }
 
-    /// A packet comes to the gate: it is held there, or enters its link.
+    /// Queues a packet behind the held packets of its stream, or else lets it enter its link.
     fn come(&mut self, way: Way, frame: &mut [u8], layout: &Layout, out: &mut impl Deliver) {
         let stream = match self.gate.is_idle() {
             true => None,
@@ -177,8 +179,8 @@ impl Engine {
         }
     }
 
-    /// A packet enters its link, unless somebody waits for it who asks for packets of its stream.
-    /// What would not pass is waited for by nobody.
+    /// Sends a packet over its link, unless the trigger holds it; `None` for `trigger_stream` skips
+    /// the trigger. Packets that are cut or reset never reach the trigger.
     fn enter(
         &mut self,
         way: Way,
@@ -220,21 +222,21 @@ impl Engine {
         }
     }
 
-    /// Delivers what is due.
+    /// Releases expired holds and delivers the delayed packets that are due.
     pub(super) fn deliver_due(&mut self, now_ns: u64, out: &mut impl Deliver) {
         while let Some(number) = self.gate.overdue(now_ns) {
             self.release(number, now_ns, out);
         }
         while let Some(held) = self.waiting.take_due(now_ns) {
             let way = Way { from: held.from, to: held.to, now_ns };
-            // Damage may have left no packet to read.
+            // A corrupted frame may no longer parse.
             let layout = packet::layout(&held.frame);
             let size = layout.map_or((1, (held.frame.len() - VNET) as u64), |layout| {
                 wire_size(&held.frame, &layout)
             });
             let ports = layout.and_then(|layout| layout.ports);
             let table = Arc::clone(&self.table);
-            // A cable that is cut loses what is in it.
+            // A cut also drops the packets that are in flight.
             let cut = table
                 .get(held.from, held.to)
                 .is_some_and(|quality| self.is_cut(quality, way, ports));
@@ -330,7 +332,7 @@ impl Engine {
     fn send_resets(&mut self, resets: &[Reset], now_ns: u64, out: &mut impl Deliver) {
         for reset in resets {
             let Some(&to) = self.places.get(&reset.to) else { continue };
-            // A device that does not take it belongs to an end that is gone.
+            // Delivery fails only if the endpoint is gone.
             if out.deliver(to, &reset.frame)
                 && let Some(capture) = &mut self.capture
             {

@@ -1,4 +1,5 @@
-//! Tests of the engine: what arrives where, when, and how often.
+//! Tests that the switch engine delivers, delays, drops and alters packets as link qualities
+//! require.
 
 use super::*;
 use crate::link::{Gate, Reorder};
@@ -6,11 +7,11 @@ use crate::switch::packet::flag;
 use crate::switch::packet::tests::{icmp, remainder, tcp, udp, without_checksum};
 
 const MS: u64 = 1_000_000;
-/// Those of the packets that the helpers make, and a stranger.
+/// The source and destination addresses of the test packets, and that of a third endpoint.
 const ADDRESSES: [Ipv4Addr; 3] =
     [Ipv4Addr::new(10, 77, 0, 2), Ipv4Addr::new(10, 77, 0, 3), Ipv4Addr::new(10, 77, 0, 4)];
 
-/// What was delivered: to whom, which bytes.
+/// Delivered frames, each with the index of its destination endpoint.
 #[derive(Default)]
 struct Delivered(Vec<(usize, Vec<u8>)>);
 
@@ -38,7 +39,7 @@ impl Bench {
         bench
     }
 
-    /// Gives the link from 0 to 1 another quality.
+    /// Sets the quality of the link from endpoint 0 to 1. Returns the number of connections reset.
     fn turn(&mut self, quality: &Quality) -> u32 {
         let mut table = Table::new(3);
         table.set(0, 1, quality);
@@ -49,7 +50,7 @@ impl Bench {
         self.engine.take(0, &mut frame.to_vec(), self.now_ns, &mut self.out);
     }
 
-    /// Lets time pass and returns what was delivered meanwhile.
+    /// Advances the clock by `ns` and returns the frames delivered since the previous call.
     fn pass(&mut self, ns: u64) -> Vec<Vec<u8>> {
         self.now_ns += ns;
         self.engine.deliver_due(self.now_ns, &mut self.out);

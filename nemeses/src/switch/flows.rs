@@ -1,10 +1,10 @@
-//! TCP connections between two ends, known from their packets, and the RSTs that end them.
+//! Tracks TCP connections from their packets and forges the RSTs that end them.
 //!
-//! A kernel believes an RST only if its sequence number is exactly the next one it expects; one
-//! that is merely in the window is answered by an ACK that says which that is (RFC 5961, section
-//! 3.2). A connection that is to die is therefore *doomed*: each further segment of it is dropped
-//! and answered by RSTs that fit it, that ACK included, until a SYN opens a new one. So a guess
-//! that was wrong by what was on its way mends itself.
+//! A kernel accepts an RST only if its sequence number is exactly the next expected one. It answers
+//! any other in-window RST with a challenge ACK (RFC 5961, section 3.2). A connection is therefore
+//! *marked* for reset: each further segment, including that ACK, is dropped and answered with
+//! matching RSTs, until a SYN opens a new connection. This corrects a first guess that was wrong
+//! because of data in flight.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -13,46 +13,47 @@ use super::packet::{
     Layout, PROTOCOL_TCP, Segment, VNET, flag, renew_checksum, renew_header_checksum, segment,
 };
 
-/// Connections remembered. Beyond it new ones are not, and only their next segment resets them.
+/// Maximum number of tracked connections. Any more are untracked, so only a link that refuses
+/// connections resets them.
 const FLOWS_MAX: usize = 1 << 16;
 const IPV4: usize = 20;
 const TCP: usize = 20;
 
-/// The two ends of a connection, the smaller first.
+/// The two socket addresses of a connection, the smaller first.
 type Key = (SocketAddrV4, SocketAddrV4);
 
 #[derive(Debug, Default)]
 struct Flow {
-    /// Of the smaller and the greater end.
+    /// State of the two peers, in the order of the key.
     sides: [Side; 2],
     doomed: bool,
 }
 
-/// What an end has sent.
+/// The sequence numbers that one peer of a connection has sent.
 #[derive(Clone, Copy, Debug, Default)]
 struct Side {
-    /// Behind its last byte.
+    /// The sequence number after the last byte sent.
     next: Option<u32>,
-    /// What it expects of the other.
+    /// The last acknowledgement number sent, which is the next byte that this peer expects.
     acknowledged: Option<u32>,
 }
 
-/// An RST to be delivered.
+/// A forged RST and its destination.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Reset {
     pub(super) to: Ipv4Addr,
     pub(super) frame: Vec<u8>,
 }
 
-/// All connections that were seen and not yet reset.
+/// The TCP connections that the switch has seen and that have not ended with an RST.
 #[derive(Debug, Default)]
 pub(super) struct Flows {
     flows: BTreeMap<Key, Flow>,
 }
 
 impl Flows {
-    /// Takes note of a packet and returns the RSTs that go out in its place; `None`: it passes.
-    /// With `refuse` every segment is answered so.
+    /// Tracks a packet and returns the RSTs to send in its place, or `None` if it passes. With
+    /// `refuse`, every segment other than an RST is replaced.
     pub(super) fn meet(
         &mut self,
         frame: &[u8],
@@ -68,7 +69,7 @@ impl Flows {
         }
         let opens = segment.flags & (flag::SYN | flag::ACK) == flag::SYN;
         if opens {
-            // A new connection between two ports that were used before.
+            // A new connection may reuse the ports of an earlier one.
             self.flows.remove(&key);
         }
         if self.flows.len() < FLOWS_MAX || self.flows.contains_key(&key) {
@@ -79,7 +80,8 @@ impl Flows {
         (doomed || refuse).then(|| answers(from, to, segment))
     }
 
-    /// Dooms every connection between two addresses, and returns its first RSTs.
+    /// Marks all connections between two addresses for reset; returns their number and the first
+    /// RSTs.
     pub(super) fn doom(&mut self, one: Ipv4Addr, other: Ipv4Addr) -> (u32, Vec<Reset>) {
         let (mut n_doomed, mut resets) = (0, Vec::new());
         let between =
@@ -88,7 +90,7 @@ impl Flows {
             flow.doomed = true;
             n_doomed += 1;
             for (side, (at, from)) in [(key.0, key.1), (key.1, key.0)].into_iter().enumerate() {
-                // Both are right if nothing is on its way; else one of them most likely is.
+                // The two guesses agree if nothing is in flight; otherwise one is probably right.
                 let (expected, sent) = (flow.sides[side].acknowledged, flow.sides[1 - side].next);
                 let guesses =
                     expected.into_iter().chain(sent.filter(|sent| Some(*sent) != expected));
@@ -101,7 +103,7 @@ impl Flows {
 
 impl Side {
     fn sent(&mut self, segment: Segment) {
-        // What is sent again does not move the end.
+        // A retransmission must not move the sequence number back.
         let newer = self.next.is_none_or(|next| segment.end.wrapping_sub(next) < 1 << 31);
         if newer {
             self.next = Some(segment.end);
@@ -112,8 +114,8 @@ impl Side {
     }
 }
 
-/// Both ends are told: the sender as if its segment had met a closed port (RFC 9293, section
-/// 3.10.7.1), the receiver in the sender's name.
+/// Builds the RSTs that replace a segment: one to the sender, as from a closed port (RFC 9293,
+/// section 3.10.7.1), and one to the receiver, as from the sender.
 fn answers(from: SocketAddrV4, to: SocketAddrV4, segment: Segment) -> Vec<Reset> {
     let acknowledges = segment.flags & flag::ACK != 0;
     let back = if acknowledges {
@@ -121,7 +123,7 @@ fn answers(from: SocketAddrV4, to: SocketAddrV4, segment: Segment) -> Vec<Reset>
     } else {
         reset(to, from, 0, Some(segment.end))
     };
-    // A SYN alone opened nothing at the receiver.
+    // A dropped SYN created no state at the receiver, so it needs no RST.
     let forth = acknowledges.then(|| reset(from, to, segment.sequence, None));
     [Some(back), forth].into_iter().flatten().collect()
 }
@@ -132,7 +134,7 @@ fn reset(from: SocketAddrV4, to: SocketAddrV4, sequence: u32, acknowledged: Opti
     frame[VNET] = 0x45;
     frame[VNET + 2..VNET + 4].copy_from_slice(&((IPV4 + TCP) as u16).to_be_bytes());
     frame[VNET + 6] = 0x40; // do not fragment
-    frame[VNET + 8] = 64; // hops to live, as Linux sends
+    frame[VNET + 8] = 64; // TTL, the Linux default
     frame[VNET + 9] = PROTOCOL_TCP;
     frame[VNET + 12..VNET + 16].copy_from_slice(&from.ip().octets());
     frame[VNET + 16..VNET + 20].copy_from_slice(&to.ip().octets());
@@ -153,7 +155,7 @@ fn ends(layout: &Layout) -> Option<(SocketAddrV4, SocketAddrV4)> {
     Some((SocketAddrV4::new(layout.source, from), SocketAddrV4::new(layout.destination, to)))
 }
 
-/// The key, and the place of the sender in it.
+/// Returns the connection's key and the sender's index in it.
 fn key(from: SocketAddrV4, to: SocketAddrV4) -> (Key, usize) {
     if from <= to { ((from, to), 0) } else { ((to, from), 1) }
 }

@@ -1,8 +1,8 @@
-//! The thread that forwards: waits for frames and for the next one that is due, and obeys.
+//! Runs the switch's forwarding thread, which waits for frames, due times and commands.
 //!
-//! The clock is read for each packet: one reading for a whole turn of the loop made a delay of 50
-//! ms as short as 38 ms when the thread had been preempted. Commands are looked for before each
-//! packet too, so that a flood delays no cut.
+//! The clock is read for each packet: with one reading per loop iteration, preemption can shorten a
+//! 50 ms delay to 38 ms. Commands are also checked before each packet, so that a flood cannot delay
+//! a cut.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
@@ -20,45 +20,43 @@ use super::packet::VNET;
 use super::pcap::Capture;
 use super::table::{LinkCounts, Table};
 
-/// The largest IPv4 packet, behind its vnet header.
+/// Size of the largest IPv4 packet plus its virtio-net header.
 const FRAME_BYTES: usize = VNET + (1 << 16);
-/// Frames taken from one end before the next one has its turn.
+/// Maximum number of frames read from one endpoint before serving the next.
 const TURN: usize = 32;
 
-/// What the thread can be told. Each answers when it is done.
+/// A command to the forwarding thread, with a channel for the reply.
 pub(super) enum Command {
-    /// Put a table in force; the answer is how many connections were reset.
+    /// Applies a table of link qualities; replies with the number of connections reset.
     Turn(Arc<Table>, SyncSender<u32>),
-    /// Tell what each link did.
+    /// Requests the counters of all links.
     Count(SyncSender<Vec<LinkCounts>>),
-    /// Tell of the last packets.
+    /// Requests the most recent packets.
     Log(SyncSender<Vec<Logged>>),
-    /// Write packets to files from now on, or no more; the answer is what wrote them until now.
+    /// Starts or stops the packet capture; replies with the previous capture.
     Capture(Option<Capture>, SyncSender<Option<Capture>>),
-    /// Ask about every packet with a payload, and hold those that are to be held so many
-    /// nanoseconds at most.
+    /// Installs a packet trigger, with the maximum hold time in nanoseconds.
     Ask(Asker, u64, SyncSender<()>),
-    /// Let the held packet of this number go; the answer is what became of it, if it was still
-    /// held.
+    /// Releases the held packet with this number; replies with its outcome if it was still held.
     Release(u64, SyncSender<Option<Released>>),
 }
 
-/// What the thread works with.
+/// The state of the forwarding thread.
 pub(super) struct Forwarder {
     pub(super) engine: Engine,
     pub(super) devices: Devices,
     pub(super) inbox: Receiver<Command>,
-    /// Whether something is in the inbox.
+    /// Set when a command is in `inbox`.
     pub(super) called: Arc<AtomicBool>,
-    /// Readable when something is.
+    /// An eventfd that becomes readable when a command is in `inbox`.
     pub(super) bell: OwnedFd,
-    /// When the switch's clock began.
+    /// The zero point of the switch's clock.
     pub(super) origin: Instant,
-    /// What keeps the CPUs awake, where that can be had.
+    /// A guard that keeps the CPUs out of idle states, if available.
     pub(super) _awake: Option<OwnedFd>,
 }
 
-/// The ends' TUN devices, by place; `None` once the kernel took one away with its namespace.
+/// The TUN devices by endpoint index; `None` for a device that was destroyed with its namespace.
 pub(super) struct Devices(pub(super) Vec<Option<OwnedFd>>);
 
 impl Deliver for Devices {
@@ -69,9 +67,9 @@ impl Deliver for Devices {
 }
 
 impl Forwarder {
-    /// Forwards until nobody can give commands any more.
+    /// Forwards packets until the command channel closes.
     pub(super) fn run(mut self) {
-        // By default the kernel wakes us up to 50 us late, to save power.
+        // The default timer slack delays wake-ups by up to 50 us to save power.
         if let Err(error) = nix::sys::prctl::set_timerslack(1) {
             tracing::warn!(%error, "cannot reduce the timer slack; packet delays may be up to 50 us too long");
         }
@@ -97,8 +95,8 @@ impl Forwarder {
         }
     }
 
-    /// Waits for the bell, a frame, or the next one that is due; returns the places of the ends
-    /// that have sent something.
+    /// Waits for a command, a frame or the next due time; returns the indices of the readable
+    /// endpoints.
     fn wait(&self) -> Result<Vec<usize>, Errno> {
         let devices = self.devices.0.iter().enumerate();
         let (places, mut polled): (Vec<usize>, Vec<PollFd<'_>>) = devices
@@ -115,7 +113,7 @@ impl Forwarder {
         poll(&mut polled, left.as_ref())?;
         let ready = |polled: &PollFd<'_>| !polled.revents().is_empty();
         if polled.last().is_some_and(ready) {
-            // Whatever its count was; reading sets it back.
+            // Reading resets the eventfd; its value is irrelevant.
             rustix::io::read(self.bell.as_fd(), &mut [0u8; 8])?;
         }
         Ok(places
@@ -126,7 +124,7 @@ impl Forwarder {
             .collect())
     }
 
-    /// Takes a few frames of an end; false if it is time to stop.
+    /// Forwards a batch of frames from one endpoint; returns `false` if the thread should stop.
     fn drain(&mut self, place: usize, frame: &mut [u8]) -> bool {
         for _ in 0..TURN {
             let Some(device) = &self.devices.0[place] else { return true };
@@ -154,7 +152,7 @@ impl Forwarder {
         self.engine.deliver_due(now_ns, &mut self.devices);
     }
 
-    /// Does what it is told; false if nobody is left to tell.
+    /// Executes all pending commands; returns `false` if the channel is closed.
     fn obey(&mut self) -> bool {
         self.called.store(false, Ordering::Release);
         loop {
@@ -162,7 +160,7 @@ impl Forwarder {
                 Ok(Command::Turn(table, reply)) => {
                     let now_ns = self.now_ns();
                     let n_reset = self.engine.turn(table, now_ns, &mut self.devices);
-                    // Whoever asked and gave up does not miss the answer.
+                    // Ignore errors: the caller may have timed out.
                     let _ = reply.send(n_reset);
                 }
                 Ok(Command::Count(reply)) => {
@@ -172,7 +170,7 @@ impl Forwarder {
                     let _ = reply.send(self.engine.packets());
                 }
                 Ok(Command::Capture(capture, reply)) => {
-                    // The old one is handed back: to end it waits for its disk.
+                    // Return the old capture to the caller, because closing it blocks on the disk.
                     let _ = reply.send(self.engine.capture(capture));
                 }
                 Ok(Command::Ask(asker, bound_ns, reply)) => {

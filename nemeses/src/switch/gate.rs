@@ -1,13 +1,12 @@
-//! The gate before the links: packets that a trigger holds there, and what follows on their
-//! connections.
+//! Holds the packets that match a trigger, and those that follow on their connections, before they
+//! enter their links.
 //!
-//! A held packet has not entered its link yet. When it is let go it meets the link as it is by
-//! then: whose sender was killed meanwhile, it arrives (it was on the wire), and if the link was
-//! cut, it is lost (a cable that is cut loses what is in it).
+//! A released packet enters the link in its state at that time. It still arrives if its sender was
+//! killed in the meantime, as it was already on the wire, and it is lost if the link was cut.
 //!
-//! **Held is one direction of one connection**, so TCP's order stays, and nothing else waits: not
-//! the other connections of the two ends, and not the questions and probes by which a fault that
-//! strikes meanwhile is aimed and proved. Between two connections nobody promises an order.
+//! Only one direction of one connection is held. This preserves TCP's order without delaying other
+//! connections, including the queries and probes that target and verify the triggered fault. There
+//! is no ordering guarantee between connections.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -18,8 +17,8 @@ use serde::{Deserialize, Serialize};
 use super::line::Cause;
 use super::packet::{Layout, PROTOCOL_TCP};
 
-/// All that may be held at the gate, in bytes: the largest send windows of some connections. More
-/// is dropped, and sent again by its kernel.
+/// Maximum total size of the held packets, enough for the largest send windows of a few
+/// connections. Any more are dropped, and TCP retransmits them.
 pub(super) const BYTES_MAX: usize = 64 << 20;
 
 /// One direction of a TCP connection.
@@ -31,7 +30,7 @@ pub(super) struct Stream {
 }
 
 impl Stream {
-    /// That of a packet between two places; `None` for what is not TCP.
+    /// Returns the stream of a packet between two endpoints, or `None` if it is not TCP.
     pub(super) fn of(from: usize, to: usize, layout: &Layout) -> Option<Stream> {
         let ports = layout.ports.filter(|_| layout.protocol == PROTOCOL_TCP)?;
         Some(Stream { from, to, ports })
@@ -42,29 +41,29 @@ impl Stream {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Comer {
     pub(super) stream: Stream,
-    /// Bytes of its payload; of all that it stands for, if it is a large send.
+    /// Payload size in bytes; for a segmentation offload frame, that of all its segments.
     pub(super) bytes: u64,
-    /// Its number if it is held.
+    /// The number that identifies the packet if it is held.
     pub(super) number: u64,
 }
 
-/// Says of a packet whether it is to be held. Asked on the switch's thread.
+/// Decides whether to hold a packet. It is called on the switch's thread.
 pub(super) type Asker = Arc<dyn Fn(&Comer) -> bool + Send + Sync>;
 
-/// What became of a held packet when it was let go.
+/// The outcome of releasing a held packet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Released {
-    /// How long it was held, in microseconds.
+    /// How long the packet was held, in microseconds.
     pub held_us: u64,
-    /// Packets of its connection that came meanwhile and went on behind it.
+    /// Number of later packets of its connection that were queued behind it.
     pub n_behind: u64,
-    /// Why it, or a part of it if it was a large send, did not pass; `None`: it passed.
+    /// Why the packet, or one of its segments, was dropped; `None` if it passed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<Cause>,
 }
 
-/// A stream that stands still.
+/// A stream whose packets are being held.
 #[derive(Debug)]
 pub(super) struct Hold {
     pub(super) stream: Stream,
@@ -74,30 +73,29 @@ pub(super) struct Hold {
     pub(super) frames: VecDeque<Vec<u8>>,
 }
 
-/// Whom to ask, and what is held.
+/// The installed packet trigger and the streams that it holds.
 #[derive(Default)]
 pub(super) struct Gate {
     asker: Option<(Asker, u64)>,
     last_number: u64,
-    /// By number.
+    /// The held streams, by the number of their first packet.
     holds: BTreeMap<u64, Hold>,
     bytes: usize,
 }
 
 impl Gate {
-    /// Has every packet with a payload asked about from now on; none is held longer than
-    /// `bound_ns`.
+    /// Installs a trigger that may hold any packet with a payload, for at most `max_hold_ns`.
     pub(super) fn ask(&mut self, asker: Asker, bound_ns: u64) {
         self.asker = Some((asker, bound_ns));
     }
 
-    /// Whether there is nothing to do for it.
+    /// Returns whether no trigger is installed and nothing is held.
     pub(super) fn is_idle(&self) -> bool {
         self.asker.is_none() && self.holds.is_empty()
     }
 
-    /// Puts a packet behind those of its stream that are held; `None` if none is, `Some(false)` if
-    /// there is no room.
+    /// Queues a packet behind the held packets of its stream. Returns `None` if the stream is not
+    /// held, and `Some(false)` if there is no room.
     pub(super) fn put_behind(&mut self, stream: Stream, frame: &[u8]) -> Option<bool> {
         let hold = self.holds.values_mut().find(|hold| hold.stream == stream)?;
         let has_room = self.bytes + frame.len() <= BYTES_MAX;
@@ -108,7 +106,8 @@ impl Gate {
         Some(has_room)
     }
 
-    /// Holds a packet if it is to be held. Its stream does not stand still yet.
+    /// Holds the packet if the trigger matches, and returns whether it did. The stream must not be
+    /// held already.
     pub(super) fn stops(&mut self, stream: Stream, bytes: u64, frame: &[u8], now_ns: u64) -> bool {
         let Some((asker, bound_ns)) = &self.asker else { return false };
         let number = self.last_number + 1;
@@ -127,18 +126,18 @@ impl Gate {
         true
     }
 
-    /// The end of the first hold, if it is not ended before.
+    /// Returns the time at which the earliest hold expires.
     pub(super) fn next_end_ns(&self) -> Option<u64> {
         self.holds.values().map(|hold| hold.until_ns).min()
     }
 
-    /// The number of a hold that has lasted as long as it may.
+    /// Returns the number of a hold that has expired, if any.
     pub(super) fn overdue(&self, now_ns: u64) -> Option<u64> {
         let is_over = |(_, hold): &(&u64, &Hold)| hold.until_ns <= now_ns;
         self.holds.iter().find(is_over).map(|(number, _)| *number)
     }
 
-    /// Ends a hold; what it held is the caller's to send on.
+    /// Removes a hold and returns it; the caller must forward its packets.
     pub(super) fn end(&mut self, number: u64) -> Option<Hold> {
         let hold = self.holds.remove(&number)?;
         self.bytes -= hold.frames.iter().map(Vec::len).sum::<usize>();

@@ -1,5 +1,4 @@
-//! Tests of held packets: which is held, what waits behind it, and what becomes of all when they
-//! are let go.
+//! Tests of the packet gate: which packet it holds, which ones queue behind it, and their release.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -15,7 +14,7 @@ use super::table::Table;
 use crate::link::Quality;
 
 const MS: u64 = 1_000_000;
-/// Those of the packets that the helpers make, and a stranger.
+/// The source and destination addresses of the test packets, and that of a third endpoint.
 const ADDRESSES: [Ipv4Addr; 3] =
     [Ipv4Addr::new(10, 77, 0, 2), Ipv4Addr::new(10, 77, 0, 3), Ipv4Addr::new(10, 77, 0, 4)];
 const BOUND_NS: u64 = 5_000 * MS;
@@ -30,11 +29,10 @@ impl Deliver for Delivered {
     }
 }
 
-/// How long a packet was held, in microseconds, how many were behind it, and why it was lost.
+/// A released packet's hold time in µs, the number queued behind it, and the cause if it was lost.
 type Fate = (u64, u64, Option<Cause>);
 
-/// A switch whose gate holds the packets of these numbers among those it is asked about, counted
-/// from 1.
+/// A switch engine with a gate that records every packet offered to it and holds selected ones.
 struct Bench {
     engine: Engine,
     out: Delivered,
@@ -43,6 +41,7 @@ struct Bench {
 }
 
 impl Bench {
+    /// Creates an engine that holds the offered packets at the 1-based positions `nth`.
     fn holding(nth: &'static [u64]) -> Bench {
         let asked = Arc::<Mutex<Vec<Comer>>>::default();
         let mut engine = Engine::new(7, ADDRESSES.to_vec());
@@ -61,7 +60,7 @@ impl Bench {
         self.engine.turn(Arc::new(table), self.now_ns, &mut self.out);
     }
 
-    /// Sends frames of the first end, one after another, and returns what was delivered by then.
+    /// Sends `frames` in order from endpoint 0 and returns the frames delivered so far.
     fn send(&mut self, frames: &[&Vec<u8>]) -> Vec<Vec<u8>> {
         for frame in frames {
             self.engine.take(0, &mut (*frame).clone(), self.now_ns, &mut self.out);
@@ -75,7 +74,7 @@ impl Bench {
         std::mem::take(&mut self.out.0)
     }
 
-    /// Lets packet `number` go; also says what was delivered.
+    /// Releases packet `number` and also returns the delivered frames. `None` if it is not held.
     fn release(&mut self, number: u64) -> Option<(Fate, Vec<Vec<u8>>)> {
         let released = self.engine.release(number, self.now_ns, &mut self.out)?;
         Some(((released.held_us, released.n_behind, released.lost), self.pass(0)))
@@ -86,7 +85,7 @@ impl Bench {
     }
 }
 
-/// A packet of a connection from port `port`, with the bytes from `sequence` on.
+/// Builds a TCP segment from source port `port` whose payload starts at `sequence`.
 fn data(port: u16, sequence: u32, payload: &[u8]) -> Vec<u8> {
     tcp((port, 80), sequence, 500, flag::ACK, payload)
 }
@@ -207,8 +206,7 @@ fn a_large_send_is_one_packet_and_goes_on_as_it_came() {
     bench.send(&[&large]);
     assert_eq!(bench.asked(), [5000]);
     assert_eq!(bench.release(1), Some(((0, 0, None), vec![large.clone()])));
-    // On a link on which each packet has a fate of its own it is cut up when it goes on, and not
-    // before.
+    // If the link has per-packet effects, the send is segmented on release and not before.
     let mut bench = Bench::holding(&[1]);
     bench.send(&[&large]);
     let lossy = Quality { duplicate_ppm: 1, ..Quality::default() };

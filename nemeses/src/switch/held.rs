@@ -1,24 +1,23 @@
-//! Packets on their way: those that are due later, in the order in which they are.
+//! Implements the queue of delayed packets, ordered by due time.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// All that may be held at once, in bytes: 10 Gbit/s for a fifth of a second. More is dropped, as a
-/// full queue does.
+/// Maximum total size of the delayed packets: 200 ms at 10 Gbit/s. Any more are tail-dropped.
 const BYTES_MAX: usize = 256 << 20;
 
-/// A packet that waits.
+/// A packet that awaits its due time.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Held {
     pub(super) due_ns: u64,
-    /// Of two that are due at once the one that came first goes first.
+    /// Arrival order, which breaks ties between equal due times.
     number: u64,
     pub(super) from: usize,
     pub(super) to: usize,
     pub(super) frame: Vec<u8>,
 }
 
-/// All packets that wait.
+/// A size-limited priority queue of delayed packets.
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
     heap: BinaryHeap<Reverse<Held>>,
@@ -27,7 +26,7 @@ pub(super) struct Waiting {
 }
 
 impl Waiting {
-    /// Holds a copy of a packet; false if there is no room.
+    /// Enqueues a copy of a packet; returns `false` if the queue is full.
     pub(super) fn hold(&mut self, due_ns: u64, from: usize, to: usize, frame: &[u8]) -> bool {
         if self.bytes + frame.len() > BYTES_MAX {
             return false;
@@ -44,12 +43,12 @@ impl Waiting {
         true
     }
 
-    /// When the next one is due.
+    /// Returns the earliest due time.
     pub(super) fn next_due_ns(&self) -> Option<u64> {
         self.heap.peek().map(|held| held.0.due_ns)
     }
 
-    /// The next one, if it is due.
+    /// Removes and returns the earliest packet if it is due.
     pub(super) fn take_due(&mut self, now_ns: u64) -> Option<Held> {
         if self.next_due_ns()? > now_ns {
             return None;
@@ -59,7 +58,7 @@ impl Waiting {
         Some(held)
     }
 
-    /// Brings packets forward: none is due later than `latest` says of its link. Their order stays.
+    /// Caps each packet's due time at `latest(from, to)` of its link, preserving order.
     pub(super) fn bring_forward(&mut self, latest: impl Fn(usize, usize) -> u64) {
         let held = std::mem::take(&mut self.heap).into_vec();
         let forward = held.into_iter().map(|Reverse(held)| {

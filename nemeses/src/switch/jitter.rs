@@ -1,27 +1,28 @@
-//! How the time on a link's way varies: slowly, as a property of the link at that moment.
+//! Models jitter as a slowly varying property of the link.
 //!
-//! A draw for each packet would either reorder packets (as netem does) or, with the order kept,
-//! shift the mean towards the maximum: at a thousand packets a second 50 ms ± 10 became 55.5. So
-//! the deviation is a stationary AR(1) process on a grid of 10 ms, `x' = 0.9 x + sqrt(1 - 0.81) e`
-//! with normal `e`, straight lines between the points of the grid, and cut off at three standard
-//! deviations. Its correlation is gone after about a quarter of a second. Only where it falls
-//! faster than time passes (a standard deviation beyond some 10 ms) is a packet delayed by the one
-//! before it.
+//! Sampling per packet would either reorder packets, as netem does, or with order preserved shift
+//! the mean towards the maximum: at a thousand packets per second, 50 ± 10 ms averages 55.5 ms. The
+//! deviation is therefore a stationary AR(1) process on a 10 ms grid,
+//! `x' = 0.9 x + sqrt(1 - 0.81) e` with normal `e`, linearly interpolated and clamped to three
+//! standard deviations. It decorrelates in about a quarter of a second. A packet waits for its
+//! predecessor only if the delay falls faster than time passes, which needs a standard deviation
+//! above about 10 ms.
 
 use rand::{Rng, RngExt};
 
-/// Between two points of the grid.
+/// Interval between grid points.
 const STEP_NS: u64 = 10_000_000;
-/// Correlation of two neighbours.
+/// Correlation of consecutive grid points (the AR(1) coefficient).
 const KEPT: f64 = 0.9;
-/// After so many steps nothing is left of the old value (0.9^100 is below 0.0001).
+/// Maximum number of steps to simulate; after these the old value is negligible (0.9^100 < 0.0001).
 const STEPS_MAX: u64 = 100;
 const DEVIATIONS_MAX: f64 = 3.0;
 
-/// The process of one link.
+/// The AR(1) jitter process of one link.
 #[derive(Debug)]
 pub(super) struct Jitter {
-    /// The point of the grid before now, and the values there and at the next.
+    /// Index of the latest grid point; `now` and `next` are the values there and at the following
+    /// point.
     at: Option<u64>,
     now: f64,
     next: f64,
@@ -32,7 +33,8 @@ impl Jitter {
         Jitter { at: None, now: 0.0, next: 0.0 }
     }
 
-    /// The deviation at a moment, in standard deviations. Moments do not run backwards.
+    /// Returns the jitter at `now_ns`, in standard deviations. `now_ns` must not decrease between
+    /// calls.
     pub(super) fn at(&mut self, now_ns: u64, rng: &mut impl Rng) -> f64 {
         let (point, part) = (now_ns / STEP_NS, (now_ns % STEP_NS) as f64 / STEP_NS as f64);
         let steps = match self.at {
@@ -51,9 +53,9 @@ impl Jitter {
     }
 }
 
-/// A standard normal number (Box and Muller 1958).
+/// Samples a standard normal distribution (Box and Muller 1958).
 fn normal(rng: &mut impl Rng) -> f64 {
-    // 1 minus a number of [0, 1) is never 0, which has no logarithm.
+    // Map [0, 1) to (0, 1], because 0 has no logarithm.
     let (radius, angle): (f64, f64) = (1.0 - rng.random::<f64>(), rng.random());
     (-2.0 * radius.ln()).sqrt() * (std::f64::consts::TAU * angle).cos()
 }
@@ -73,7 +75,8 @@ mod tests {
         let mean = values.iter().sum::<f64>() / values.len() as f64;
         let variance =
             values.iter().map(|value| (value - mean).powi(2)).sum::<f64>() / values.len() as f64;
-        // 20 000 points of which about one in nineteen is independent: standard errors near 0.03.
+        // Of the 20,000 grid points about one in nineteen is independent, so standard errors are
+        // near 0.03.
         assert!(mean.abs() < 0.15, "{mean}");
         assert!((variance - 1.0).abs() < 0.15, "{variance}");
         let steepest = values.windows(2).map(|pair| (pair[1] - pair[0]).abs()).fold(0.0, f64::max);

@@ -1,8 +1,8 @@
-//! One directed link as a packet meets it: pure, with a clock that is handed in and chance from the
-//! link's own seed.
+//! Models one directed link: decides whether and when each packet is delivered. The caller supplies
+//! the time, and each link has its own seeded RNG.
 //!
-//! What happens to the n-th packet of a link depends on the seed, the link and the packets before
-//! it alone; no other link's traffic moves it.
+//! The outcome for a packet depends only on the seed, the link and its earlier packets, never on
+//! other links' traffic.
 
 use std::net::Ipv4Addr;
 
@@ -16,68 +16,68 @@ use crate::link::{Burst, CERTAIN_PPM, Gate, Quality};
 /// The token bucket holds one full packet.
 const BUCKET_BITS: u64 = 1500 * 8;
 
-/// Why a packet did not pass.
+/// The reason why a packet was dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Cause {
-    /// The link, or its port, was cut, or its gate closed.
+    /// The link or port was cut, or the link was down during a flap.
     Cut,
-    /// Chance.
+    /// Random or burst loss.
     Loss,
-    /// The queue before a bottleneck was full.
+    /// The rate limiter's queue was full.
     Queue,
-    /// It was larger than the link's largest packet.
+    /// The packet exceeded the link's MTU.
     TooLarge,
-    /// An RST went out in its place.
+    /// The packet was replaced by an RST.
     Reset,
-    /// Too much was held for it to be held too.
+    /// The buffer for delayed or held packets was full.
     Overflow,
-    /// No such end, or no IPv4 packet.
+    /// The destination is unknown, or the packet is not IPv4.
     NoRoute,
-    /// The receiver's device did not take it.
+    /// The receiver's TUN device rejected the packet.
     Device,
 }
 
-/// What becomes of a packet.
+/// The link model's decision for one packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
     Lost(Cause),
     Passes(Passage),
 }
 
-/// How a packet passes.
+/// When and in what condition a packet is delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Passage {
-    /// When it is to be delivered, in nanoseconds of the switch's clock.
+    /// Delivery time, in nanoseconds on the switch's clock.
     pub(crate) due_ns: u64,
-    /// Whether it arrives twice.
+    /// Whether the packet is delivered twice.
     pub(crate) twice: bool,
-    /// A bit of it to turn, counted modulo its bits, after the checksum is made.
+    /// The bit to flip, modulo the packet's size in bits, without updating the checksum.
     pub(crate) damage: Option<u32>,
-    /// A bit of its payload to turn before the checksum is made.
+    /// The payload bit to flip before the checksum is recomputed.
     pub(crate) forgery: Option<u32>,
-    /// Whether those behind it may overtake it.
+    /// Whether later packets may overtake this one.
     pub(crate) kept_back: bool,
 }
 
-/// A link's memory.
+/// The state that one directed link keeps between packets.
 #[derive(Debug)]
 pub(crate) struct Line {
     rng: ChaCha8Rng,
     jitter: Jitter,
-    /// Whether it is in a bad stretch.
+    /// Whether the burst loss model is in its bad state.
     bad: bool,
-    /// When the bottleneck will have let everything pass that it took.
+    /// Time at which the rate limiter will have sent all accepted packets.
     free_ns: u64,
-    /// When the last packet that keeps the order is due.
+    /// Due time of the last packet that was not reordered.
     last_due_ns: u64,
     flap_since_ns: u64,
     stall_since_ns: u64,
 }
 
 impl Line {
-    /// A link's chance comes from the run's seed and the addresses at its ends.
+    /// Creates a link model whose RNG is derived from the run's seed and the two addresses.
     pub(crate) fn new(seed: u64, from: Ipv4Addr, to: Ipv4Addr) -> Line {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         rng.set_stream(u64::from(u32::from(from)) << 32 | u64::from(u32::from(to)));
@@ -92,9 +92,9 @@ impl Line {
         }
     }
 
-    /// Says that the quality changed. Gates that are new count from now; what is left of a
-    /// bottleneck or a delay that is no more is forgotten. What is held must be brought forward to
-    /// [`Line::latest_due_ns`].
+    /// Handles a change of quality: new gate schedules start at `now_ns`, and the backlog of a
+    /// removed rate limit or delay is discarded. The caller must cap the due times of pending
+    /// packets at [`LinkModel::latest_due_ns`].
     pub(crate) fn turn(&mut self, before: &Quality, after: &Quality, now_ns: u64) {
         if before.flap != after.flap {
             self.flap_since_ns = now_ns;
@@ -111,8 +111,7 @@ impl Line {
         self.last_due_ns = self.last_due_ns.min(self.latest_due_ns(after, now_ns));
     }
 
-    /// The latest moment for which a packet that is on its way can still be held under a new
-    /// quality.
+    /// Returns the latest due time that a packet in flight may keep under `quality`.
     pub(crate) fn latest_due_ns(&self, quality: &Quality, now_ns: u64) -> u64 {
         let queue_us = quality.rate.map_or(0, |rate| rate.queue_us);
         let kept_us = quality.reorder.map_or(0, |reorder| reorder.by_us);
@@ -121,12 +120,12 @@ impl Line {
         after_gate(quality.stall, self.stall_since_ns, now_ns.saturating_add(usual_ns))
     }
 
-    /// Whether nothing passes at this moment, whatever it is.
+    /// Returns whether the link drops all packets at `now_ns`, because of a cut or a flap.
     pub(crate) fn is_shut(&self, quality: &Quality, now_ns: u64) -> bool {
         quality.cut || after_gate(quality.flap, self.flap_since_ns, now_ns) != now_ns
     }
 
-    /// Decides about a packet of `bytes` bytes of IP.
+    /// Decides the fate of an IP packet of `bytes` bytes.
     pub(crate) fn offer(&mut self, quality: &Quality, bytes: u64, now_ns: u64) -> Fate {
         if self.is_shut(quality, now_ns) {
             return Fate::Lost(Cause::Cut);
@@ -150,7 +149,8 @@ impl Line {
         })
     }
 
-    /// The chain moves first, then the packet meets the state it moved to.
+    /// Samples whether a packet is lost. The burst model changes state first, and the new state
+    /// applies to the packet.
     fn loses(&mut self, loss_ppm: u32, burst: Option<Burst>) -> bool {
         let in_burst = burst.is_some_and(|burst| {
             let turns = self.happens(if self.bad { burst.leave_ppm } else { burst.enter_ppm });
@@ -160,9 +160,9 @@ impl Line {
         in_burst || self.happens(loss_ppm)
     }
 
-    /// When the bottleneck has passed it on; `None` if its queue is full. A bucket of one packet
-    /// that fills while the link is idle, kept as the moment at which it would be full (a virtual
-    /// scheduling algorithm, ITU-T I.371, annex A).
+    /// Returns when the rate limiter sends the packet, or `None` if its queue is full. It is a
+    /// one-packet token bucket in the form of the virtual scheduling algorithm (ITU-T I.371, annex
+    /// A).
     fn leaves_bottleneck(&mut self, quality: &Quality, bytes: u64, now_ns: u64) -> Option<u64> {
         let Some(rate) = quality.rate else { return Some(now_ns) };
         let ns = |bits: u64| bits.saturating_mul(1_000_000) / rate.kbit_per_s.max(1);
@@ -175,7 +175,7 @@ impl Line {
         Some(free_ns.max(now_ns))
     }
 
-    /// When it arrives. The order is kept but for those packets that are to be overtaken.
+    /// Returns the packet's due time and whether it is reordered; all other packets stay in order.
     fn due(&mut self, quality: &Quality, sent_ns: u64) -> (u64, bool) {
         let mut due_ns = sent_ns.saturating_add(quality.delay_us.saturating_mul(1000));
         if quality.jitter_us > 0 {
@@ -195,8 +195,8 @@ impl Line {
         }
     }
 
-    /// Draws only where there is something to draw for, so that one quality does not move the
-    /// chance of another.
+    /// Returns `true` with probability `ppm`. A probability of 0 does not advance the RNG, so that
+    /// unused faults do not affect the others.
     fn happens(&mut self, ppm: u32) -> bool {
         ppm > 0 && self.rng.random_range(0..CERTAIN_PPM) < ppm
     }
@@ -206,7 +206,7 @@ impl Line {
     }
 }
 
-/// A moment, or the gate's opening if it is closed then.
+/// Returns `now_ns` if the gate is open then, otherwise the time at which it next opens.
 fn after_gate(gate: Option<Gate>, since_ns: u64, now_ns: u64) -> u64 {
     let Some(gate) = gate else { return now_ns };
     let since_us = now_ns.saturating_sub(since_ns) / 1000;
@@ -226,7 +226,7 @@ mod tests {
         Line::new(seed, Ipv4Addr::new(10, 77, 0, 2), Ipv4Addr::new(10, 77, 0, 3))
     }
 
-    /// The fates of `n` packets of 1000 bytes, one each `spacing_ns`.
+    /// Returns the fates of `n` packets of 1000 bytes, sent `spacing_ns` apart.
     fn fates(seed: u64, quality: &Quality, n: u64, spacing_ns: u64) -> Vec<Fate> {
         let mut line = line(seed);
         line.turn(&Quality::default(), quality, 0);
@@ -245,7 +245,7 @@ mod tests {
         fates.iter().filter_map(due).collect()
     }
 
-    /// Whether a count of `n` trials is within five standard deviations of its mean.
+    /// Returns whether `count` is within five standard deviations of the mean of `n` trials.
     fn is_binomial(count: usize, n: usize, share: f64) -> bool {
         let (n, count) = (n as f64, count as f64);
         (count - n * share).abs() < 5.0 * (n * share * (1.0 - share)).sqrt()

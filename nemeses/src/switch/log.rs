@@ -1,4 +1,4 @@
-//! The last packets that came to the switch, and what became of each: a bounded ring.
+//! Keeps a ring buffer of the most recent packets at the switch and their outcomes.
 
 use std::collections::VecDeque;
 use std::net::Ipv4Addr;
@@ -8,32 +8,32 @@ use serde::{Deserialize, Serialize};
 use super::line::Cause;
 use super::packet::Layout;
 
-/// Packets remembered: seconds of an ordinary run, in 4 MB.
+/// Capacity of the log: several seconds of a typical run, in 4 MB.
 const PACKETS_MAX: usize = 1 << 16;
 
-/// One packet, as it came to the switch.
+/// A record of one packet that reached the switch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Logged {
-    /// When it came, in nanoseconds of the switch's clock.
+    /// Arrival time, in nanoseconds on the switch's clock.
     pub time_ns: u64,
-    /// Who sent it.
+    /// Source address.
     pub from: Ipv4Addr,
-    /// To whom.
+    /// Destination address.
     pub to: Ipv4Addr,
-    /// The number of its protocol (IANA): 6 is TCP, 17 is UDP.
+    /// IANA protocol number: 6 is TCP, 17 is UDP.
     pub protocol: u8,
-    /// Its source and destination port, if it has any.
+    /// Source and destination ports, if the packet has them.
     pub ports: Option<(u16, u16)>,
-    /// Bytes of the IP packet; of all that it stands for, if it is a large send.
+    /// Size of the IP packet; for a segmentation offload frame, that of all its segments.
     pub bytes: u64,
-    /// When it was or will be delivered; `None`: never.
+    /// Scheduled delivery time, or `None` if the packet was dropped.
     pub due_ns: Option<u64>,
-    /// Why not.
+    /// The reason why the packet was dropped, if it was.
     pub lost: Option<Cause>,
 }
 
-/// The ring.
+/// A ring buffer of the most recent packets.
 #[derive(Debug, Default)]
 pub(super) struct Log {
     packets: VecDeque<Logged>,
@@ -62,7 +62,7 @@ impl Log {
         });
     }
 
-    /// All that it remembers, the oldest first.
+    /// Returns the recorded packets, oldest first.
     pub(super) fn packets(&self) -> Vec<Logged> {
         self.packets.iter().cloned().collect()
     }

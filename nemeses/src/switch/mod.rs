@@ -1,5 +1,5 @@
-//! A network in user space: every end's `eth0` is a TUN device whose other side we hold, and a
-//! thread passes packets from one to another.
+//! Implements a network in user space: each endpoint's `eth0` is a TUN device, and one thread
+//! forwards packets between them.
 //!
 //! ```text
 //!  n1: eth0 ══ tun ═╗                          ╔═ tun ══ eth0 :n2
@@ -7,23 +7,20 @@
 //!  n3: eth0 ══ tun ═╝                          ╚═ tun ══ eth0 :clients
 //! ```
 //!
-//! **The main decision: our code is the network.** Every quality of every directed link is a field
-//! of a table that is swapped between two packets, chance comes from the run's seed, what happened
-//! to each packet is known, and all of it works on every host that lets us open [`DEVICE`]. It
-//! costs one more wake-up per packet than the kernel's own veth pairs; large sends pass in one
-//! piece, so streams are nearly as fast.
+//! The qualities of all directed links are in one table, which is swapped between two packets.
+//! Random decisions derive from the run's seed, the outcome of every packet is known, and it works
+//! on any host that allows opening [`DEVICE`]. Each packet costs one more wake-up than a veth pair,
+//! but segmentation offload frames pass unsplit, so streams are nearly as fast.
 //!
-//! **The one not taken:** packets of the kernel's star queued to us by netfilter (NFQUEUE). It
-//! needs a program and modules, and was no faster; it is what is left where TUN devices are refused
-//! (`links/queue`).
+//! NFQUEUE on the kernel router is no faster and needs a program and kernel modules, so it is only
+//! the fallback where TUN devices are denied (`link_control/queue`). Unlike the kernel router, the
+//! switch does not decrement the TTL or send ICMP errors.
 //!
-//! **What differs from the kernel's star:** no hop is counted, and nobody answers with ICMP.
-//!
-//! - `engine`: what is done to a packet, without devices and clock; `line`: one directed link;
-//!   `jitter`, `flows`, `segments`, `held` serve them
-//! - `gate`: packets that wait for a fault, before their links
-//! - `forward`: the thread; [`tun`]: the devices; `packet`: what is in a frame
-//! - `table`: what is wanted, and what was counted; `log`, `pcap`: what passed
+//! - `engine`: packet processing without I/O or clock; it uses `link_model` (one directed link),
+//!   `jitter`, `flows`, `segments` and `delay_queue`
+//! - `gate`: packets held by a trigger before they enter their link
+//! - `forward`: the thread; [`tun`]: the devices; `packet`: frame parsing
+//! - `table`: link qualities and counters; `log`, `pcap`: records of the packets
 
 mod engine;
 mod flows;
@@ -69,22 +66,22 @@ use crate::link::{Pair, Quality};
 use crate::ordered::Gather;
 use crate::{Error, Result};
 
-/// The thread answers between two packets; so long without an answer means that it is stuck or
-/// dead.
+/// Timeout for the switch thread's reply. It replies between two packets, so a timeout means that
+/// it is stuck or dead.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 
-/// One end of the network: a node, or the clients.
+/// An endpoint to attach to the switch: a node, or the clients.
 #[derive(Debug)]
 pub struct End {
-    /// Its name.
+    /// ID of the node, or `clients`.
     pub id: String,
-    /// Its address.
+    /// The endpoint's IP address.
     pub address: Ipv4Addr,
-    /// Its network namespace, still without an `eth0`.
+    /// The endpoint's network namespace, which must not have an `eth0` yet.
     pub namespace: OwnedFd,
 }
 
-/// The network. When it is dropped, every `eth0` of it goes.
+/// A handle to the user-space switch. Dropping it removes every endpoint's `eth0`.
 pub struct Switch {
     ids: Vec<String>,
     seed: u64,
@@ -95,37 +92,36 @@ pub struct Switch {
     origin: Instant,
 }
 
-/// What a change did.
+/// The result of applying new link qualities to the switch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Turned {
-    /// Connections that were reset.
+    /// Number of connections that were reset.
     pub n_reset: u32,
-    /// From the command to its return.
+    /// Time from sending the command to its reply.
     pub took: Duration,
 }
 
-/// A packet of TCP with a payload that is about to enter its link. A large send is one packet, as
-/// its sender's kernel handed it over.
+/// A TCP packet with a payload that is about to enter its link. A segmentation offload frame counts
+/// as one packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Passing<'a> {
-    /// Who sent it.
+    /// Name of the sending endpoint.
     pub from: &'a str,
-    /// To whom.
+    /// Name of the receiving endpoint.
     pub to: &'a str,
-    /// Bytes of its payload.
+    /// Payload size in bytes.
     pub bytes: u64,
-    /// What [`Switch::release`] takes, if it is held.
+    /// The number to pass to [`Switch::release`] if the packet is held.
     pub number: u64,
 }
 
 impl Switch {
-    /// Makes an `eth0` in each end's namespace, with its address and a route to everything else by
-    /// way of `gateway`, which is nobody, and starts to forward. The chance of every link comes
-    /// from `seed`.
+    /// Creates an `eth0` in each endpoint's namespace, with its address and a default route via
+    /// `gateway` (an unused address), and starts forwarding. `seed` drives the random decisions of
+    /// all links.
     ///
     /// # Errors
-    /// If TUN devices cannot be had here ([`can_open`] says so beforehand), or a namespace has an
-    /// `eth0` already.
+    /// If TUN devices are unavailable (see [`can_open`]), or a namespace already has an `eth0`.
     pub fn open(ends: &[End], gateway: Ipv4Addr, seed: u64) -> Result<Switch> {
         let open = |end: &End| tun::open(&end.namespace, end.address, gateway).map(Some);
         let devices = ends.iter().map(open).collect::<Result<Vec<_>>>()?;
@@ -158,11 +154,10 @@ impl Switch {
         })
     }
 
-    /// Makes these the qualities of all links: at once, between two packets. Links that are not
-    /// named are healthy.
+    /// Atomically replaces the qualities of all links; unlisted links become healthy.
     ///
     /// # Errors
-    /// If a link has no such end, or the thread is dead; then nothing changed.
+    /// If an endpoint of a link is unknown, or the thread is dead; nothing changes then.
     pub fn apply(&self, links: &BTreeMap<Pair, Quality>) -> Result<Turned> {
         let start = Instant::now();
         let mut table = Table::new(self.ids.len());
@@ -174,7 +169,7 @@ impl Switch {
         Ok(Turned { n_reset, took: start.elapsed() })
     }
 
-    /// What each link did since the beginning; links without a packet are left out.
+    /// Returns the packet counters of each link that has seen traffic.
     ///
     /// # Errors
     /// If the thread is dead.
@@ -185,8 +180,7 @@ impl Switch {
         Ok(pairs.zip(counts).filter(|(_, counts)| *counts != LinkCounts::default()).gather())
     }
 
-    /// The last packets that came, the oldest first; their times count from when the switch was
-    /// opened.
+    /// Returns the most recent packets, oldest first, with times relative to the switch's start.
     ///
     /// # Errors
     /// If the thread is dead.
@@ -194,8 +188,8 @@ impl Switch {
         self.ask("listing the packets", Command::Log)
     }
 
-    /// Writes all packets from now on to `folder`: one file for each end, named after it. Now is
-    /// `now_ns` in the times of the files.
+    /// Starts capturing packets into one pcap file per endpoint in `dir`, and returns their paths.
+    /// `now_ns` is the current time on the clock that the files should use.
     ///
     /// # Errors
     /// If a file cannot be created, or the thread is dead.
@@ -207,8 +201,8 @@ impl Switch {
         Ok(self.ids.iter().map(|id| pcap::file(folder, id)).collect())
     }
 
-    /// Stops writing packets; the files are complete when this returns. Says how many packets the
-    /// disk was too slow for.
+    /// Stops the capture and completes the files. Returns the number of packets missed because the
+    /// disk was too slow.
     ///
     /// # Errors
     /// If the thread is dead.
@@ -218,10 +212,10 @@ impl Switch {
         Ok(capture.map_or(0, |capture| capture.n_missed()))
     }
 
-    /// Has every [`Passing`] packet from now on asked about: one that is to be held is, and what
-    /// follows on its connection waits behind it, in order, until [`Switch::release`] or for
-    /// `bound`. Nothing else waits. The question comes on the switch's own thread, so its answer
-    /// must not wait for anything, least of all for this switch.
+    /// Installs a trigger that is called for every [`PassingPacket`]. If it returns `true`, the
+    /// packet and those after it on its connection are held until [`Switch::release`] or for
+    /// `max_hold`; other traffic continues. The trigger runs on the switch's thread, so it must not
+    /// block or call the switch.
     ///
     /// # Errors
     /// If the thread is dead.
@@ -245,8 +239,8 @@ impl Switch {
         })
     }
 
-    /// Lets a held packet go, and those behind it: they meet their link as it is now. `None` if the
-    /// packet is not held any more.
+    /// Releases a held packet and those behind it onto their link in its current state. Returns
+    /// `None` if the packet is no longer held.
     ///
     /// # Errors
     /// If the thread is dead.
@@ -254,7 +248,7 @@ impl Switch {
         self.ask("releasing a held packet", |reply| Command::Release(number, reply))
     }
 
-    /// The seed of its chance.
+    /// Returns the seed of the links' random decisions.
     #[must_use]
     pub fn seed(&self) -> u64 {
         self.seed
@@ -281,7 +275,7 @@ impl Switch {
 
     fn ring(&self) {
         self.called.store(true, Ordering::Release);
-        // A counter that is full rings as well.
+        // The write fails only if the eventfd counter is full, which also wakes the thread.
         let _ = rustix::io::write(self.bell.as_fd(), &1u64.to_ne_bytes());
     }
 }
@@ -301,7 +295,7 @@ impl Drop for Switch {
         self.commands = None;
         self.ring();
         if let Some(thread) = self.thread.take() {
-            // A panic of it was reported when it happened; the network is gone either way.
+            // A panic of the thread was already reported, and the network is gone either way.
             let _ = thread.join();
         }
     }

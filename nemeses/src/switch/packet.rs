@@ -1,26 +1,24 @@
-//! What a TUN device hands over: the 10 bytes of `struct virtio_net_hdr` (linux/virtio_net.h), then
-//! an IPv4 packet (RFC 791).
+//! Parses and checksums the frames of a TUN device: a 10-byte `struct virtio_net_hdr`
+//! (linux/virtio_net.h) followed by an IPv4 packet (RFC 791).
 //!
-//! With checksum offload the TCP or UDP checksum of what a kernel sends is not there yet: its field
-//! holds the sum of the pseudo header alone. Passed on untouched, header and all, the receiving
-//! kernel takes the packet as it is. Whoever looks at it, changes it or cuts it up must complete
-//! the checksum first.
+//! With checksum offload, the TCP or UDP checksum field holds only the sum of the pseudo-header.
+//! The receiving kernel accepts such a frame if it is forwarded unchanged. Code that inspects,
+//! modifies or splits it must complete the checksum first.
 
 use std::net::Ipv4Addr;
 
-/// Bytes of `struct virtio_net_hdr`.
+/// Size of `struct virtio_net_hdr`.
 pub(crate) const VNET: usize = 10;
-/// Bytes of an IPv4 header without options.
+/// Size of an IPv4 header without options.
 const IPV4: usize = 20;
-/// Bytes of a TCP header without options.
+/// Size of a TCP header without options.
 const TCP: usize = 20;
 const NEEDS_CHECKSUM: u8 = 1;
 const GSO_TCP4: u8 = 1;
-/// Bytes of an ICMP header, and the kinds of messages that carry a program's own bytes: echo reply
-/// and echo (RFC 792).
+/// Size of an ICMP header. Only echo reply and echo request carry application data (RFC 792).
 const ICMP: usize = 8;
 const ECHOES: [u8; 2] = [0, 8];
-/// Added to the kind of a large send whose connection uses explicit congestion notification.
+/// Flag in the GSO type of a frame whose connection uses explicit congestion notification.
 const GSO_ECN: u8 = 0x80;
 const MORE_FRAGMENTS_AND_OFFSET: u16 = 0x3fff;
 const FRAGMENT_OFFSET: u16 = 0x1fff;
@@ -39,23 +37,23 @@ pub(super) mod flag {
     pub(in crate::switch) const CWR: u8 = 128;
 }
 
-/// Where things are in a whole IPv4 packet behind its vnet header. All offsets count from the start
-/// of the buffer.
+/// The addresses and header offsets of an IPv4 packet. Offsets count from the start of the frame,
+/// including its virtio-net header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Layout {
     pub(crate) source: Ipv4Addr,
     pub(crate) destination: Ipv4Addr,
     pub(super) protocol: u8,
-    /// Where the transport header begins.
+    /// Offset of the transport header.
     pub(super) transport: usize,
-    /// The source and the destination port; `None` where there are none to see: other protocols,
-    /// later fragments.
+    /// Source and destination ports; `None` for later fragments and protocols other than TCP and
+    /// UDP.
     pub(super) ports: Option<(u16, u16)>,
-    /// Where the payload of TCP, UDP or an ICMP echo begins, for a packet that is no fragment.
+    /// Offset of the TCP, UDP or ICMP echo payload; `None` for fragments and other packets.
     pub(crate) payload: Option<usize>,
 }
 
-/// Reads a packet; `None` for what is no IPv4 packet, or is cut short.
+/// Parses a frame's headers; returns `None` if it is not IPv4 or is truncated.
 pub(crate) fn layout(frame: &[u8]) -> Option<Layout> {
     let ip = frame.get(VNET..)?;
     if ip.len() < IPV4 || ip[0] >> 4 != 4 || usize::from(word(ip, 2)) != ip.len() {
@@ -88,17 +86,17 @@ pub(crate) fn layout(frame: &[u8]) -> Option<Layout> {
     })
 }
 
-/// The parts of a TCP header that say where a connection stands.
+/// The TCP header fields needed to track a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Segment {
     pub(super) sequence: u32,
     pub(super) acknowledged: u32,
     pub(super) flags: u8,
-    /// The sequence number behind its last byte; SYN and FIN count as one each.
+    /// The sequence number after the segment's last byte; SYN and FIN count as one each.
     pub(super) end: u32,
 }
 
-/// Reads the TCP header; `None` for anything but a whole TCP packet.
+/// Parses the TCP header; returns `None` unless the frame is an unfragmented TCP packet.
 pub(super) fn segment(frame: &[u8], layout: &Layout) -> Option<Segment> {
     let payload = layout.payload.filter(|_| layout.protocol == PROTOCOL_TCP)?;
     let tcp = &frame[layout.transport..];
@@ -113,16 +111,15 @@ pub(super) fn segment(frame: &[u8], layout: &Layout) -> Option<Segment> {
     })
 }
 
-/// Length of each packet that the frame stands for, in payload bytes, if it is a large send of TCP
-/// over IPv4.
+/// Returns the payload size of each segment if the frame is a TCP/IPv4 segmentation offload frame.
 pub(super) fn large_send(frame: &[u8]) -> Option<usize> {
     let vnet = frame.get(..VNET)?;
     let size = usize::from(u16::from_ne_bytes([vnet[4], vnet[5]]));
     (vnet[1] & !GSO_ECN == GSO_TCP4 && size > 0).then_some(size)
 }
 
-/// Completes the transport checksum, if the sender's kernel left that to the device, and says so in
-/// the vnet header. A large send stays one.
+/// Completes an offloaded transport checksum and clears the flag in the virtio-net header. An
+/// offload frame is not split.
 pub(super) fn complete_checksum(frame: &mut [u8]) {
     let Some(vnet) = frame.get(..VNET) else { return };
     if vnet[0] & NEEDS_CHECKSUM == 0 {
@@ -133,14 +130,14 @@ pub(super) fn complete_checksum(frame: &mut [u8]) {
     if field + 2 > frame.len() {
         return;
     }
-    // The field holds the sum of the pseudo header and is summed with the rest.
+    // The field already holds the pseudo-header sum, so include it in the total.
     let udp = frame.get(VNET + 9) == Some(&PROTOCOL_UDP);
     let sum = fold(sum(&frame[start..], 0));
     put_checksum(&mut frame[field..field + 2], !sum, udp);
     frame[0] &= !NEEDS_CHECKSUM;
 }
 
-/// Computes the transport checksum of a whole packet anew, whatever it was.
+/// Recomputes the transport checksum of an unfragmented packet.
 pub(crate) fn renew_checksum(frame: &mut [u8], layout: &Layout) {
     let at = match layout.protocol {
         PROTOCOL_TCP => 16,
@@ -154,7 +151,7 @@ pub(crate) fn renew_checksum(frame: &mut [u8], layout: &Layout) {
     }
     frame[field..field + 2].fill(0);
     let bytes = frame.len() - layout.transport;
-    // ICMP is summed without the addresses.
+    // The ICMP checksum has no pseudo-header.
     let pseudo = match layout.protocol {
         PROTOCOL_ICMP => 0,
         protocol => sum(&frame[VNET + 12..VNET + 20], u64::from(protocol) + bytes as u64),
@@ -164,21 +161,21 @@ pub(crate) fn renew_checksum(frame: &mut [u8], layout: &Layout) {
     frame[0] &= !NEEDS_CHECKSUM;
 }
 
-/// Computes the checksum of the IPv4 header anew.
+/// Recomputes the checksum of the IPv4 header, which ends at offset `transport`.
 pub(super) fn renew_header_checksum(frame: &mut [u8], transport: usize) {
     frame[VNET + 10..VNET + 12].fill(0);
     let sum = fold(sum(&frame[VNET..transport], 0));
     put_checksum(&mut frame[VNET + 10..VNET + 12], !sum, false);
 }
 
-/// In UDP a checksum of 0 means that there is none; the other zero of one's complement is written
-/// instead (RFC 768).
+/// Writes a checksum. In UDP, 0 means "no checksum", so 0xffff is written instead (RFC 768).
 fn put_checksum(field: &mut [u8], checksum: u16, udp: bool) {
     let written = if udp && checksum == 0 { u16::MAX } else { checksum };
     field.copy_from_slice(&written.to_be_bytes());
 }
 
-/// Sum of 16-bit words (RFC 1071), by eight bytes at a time: a large send has 65 000 of them.
+/// Adds the 16-bit words of `bytes` to `start` (RFC 1071). It reads eight bytes at a time, because
+/// an offload frame has up to 64 KiB.
 fn sum(bytes: &[u8], start: u64) -> u64 {
     let mut words = bytes.chunks_exact(8);
     let mut sum = u128::from(start);
@@ -189,7 +186,7 @@ fn sum(bytes: &[u8], start: u64) -> u64 {
     let rest = words.remainder();
     last[..rest.len()].copy_from_slice(rest);
     sum += u128::from(u64::from_be_bytes(last));
-    // 2^16 is 1 modulo 65535, so halves of any width may be added to each other.
+    // Because 2^16 is 1 modulo 65535, halves of any width can be added together.
     let sum = (sum & u128::from(u64::MAX)) + (sum >> 64);
     let sum = (sum as u64 & 0xffff_ffff) + (sum as u64 >> 32) + (sum >> 64) as u64;
     (sum & 0xffff_ffff) + (sum >> 32)
@@ -221,7 +218,7 @@ pub(super) mod tests {
     const FROM: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 2);
     const TO: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 3);
 
-    /// A whole packet with right checksums.
+    /// Builds an IPv4 frame with valid checksums.
     pub(in crate::switch) fn packet(protocol: u8, transport: &[u8]) -> Vec<u8> {
         let mut frame = vec![0; VNET + IPV4];
         frame[VNET] = 0x45;
@@ -264,12 +261,12 @@ pub(super) mod tests {
         packet(PROTOCOL_UDP, &transport)
     }
 
-    /// A message of ICMP with a right checksum (RFC 792).
+    /// Builds an ICMP frame with a valid checksum (RFC 792).
     pub(in crate::switch) fn icmp(kind: u8, payload: &[u8]) -> Vec<u8> {
         packet(PROTOCOL_ICMP, &[&[kind, 0, 0, 0, 1, 2, 3, 4], payload].concat())
     }
 
-    /// By the book, two bytes at a time (RFC 1071, section 1); 0 if the packet's checksum is right.
+    /// Reference checksum, two bytes at a time (RFC 1071, section 1); returns 0 for a valid packet.
     pub(in crate::switch) fn remainder(frame: &[u8]) -> u16 {
         let layout = layout(frame).unwrap();
         let transport = &frame[layout.transport..];
@@ -289,7 +286,7 @@ pub(super) mod tests {
         !(sum as u16)
     }
 
-    /// As a kernel with checksum offload hands it over.
+    /// Converts a frame to the form that a kernel with checksum offload sends.
     pub(in crate::switch) fn without_checksum(mut frame: Vec<u8>) -> Vec<u8> {
         let layout = layout(&frame).unwrap();
         let offset: u16 = if layout.protocol == PROTOCOL_TCP { 16 } else { 6 };

@@ -1,9 +1,10 @@
-//! Packets as files that tcpdump and Wireshark read: one per end, with all that it sent and all
-//! that was delivered to it.
+//! Packet capture for the user-space switch: one pcap file per endpoint, with every packet that the
+//! endpoint sent or received. tcpdump and Wireshark read the files.
 //!
-//! The classic format with nanoseconds (draft-ietf-opsawg-pcap): a header of 24 bytes, and 16
-//! before each packet; too little for a dependency. A thread of its own writes, so that a slow disk
-//! delays no packet; what it cannot take in time is left out and counted.
+//! The format is classic pcap with nanosecond timestamps (draft-ietf-opsawg-pcap). It has a 24-byte
+//! file header and a 16-byte header per packet, which is too simple to justify a dependency. A
+//! dedicated thread writes the files, so that a slow disk delays no packet. If its queue is full,
+//! packets are omitted from the capture and counted.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -15,15 +16,15 @@ use std::time::Duration;
 use super::packet::{VNET, complete_checksum};
 use crate::{Error, Result};
 
-/// Fractions of seconds are nanoseconds.
+/// The pcap magic number that selects nanosecond timestamps.
 const MAGIC: u32 = 0xa1b2_3c4d;
-/// Larger than any IPv4 packet.
+/// Snapshot length in the pcap header; larger than any IPv4 packet.
 const SNAP_BYTES: u32 = 1 << 18;
-/// Raw IP, without a link layer (LINKTYPE_RAW).
+/// The pcap link type for raw IP packets without a link layer (LINKTYPE_RAW).
 const LINK_RAW: u32 = 101;
-/// Packets on their way to the writer.
+/// Capacity of the writer thread's queue, in packets.
 const QUEUE: usize = 4096;
-/// A file on disk is never further behind than this while nothing comes.
+/// Idle time after which the writer thread flushes the files.
 const FLUSH: Duration = Duration::from_millis(200);
 
 struct Packet {
@@ -32,7 +33,7 @@ struct Packet {
     frame: Vec<u8>,
 }
 
-/// The files being written.
+/// A running packet capture: the writer thread and its queue.
 #[derive(Debug)]
 pub(super) struct Capture {
     queue: Option<SyncSender<Packet>>,
@@ -42,8 +43,8 @@ pub(super) struct Capture {
 }
 
 impl Capture {
-    /// Creates `NAME.pcap` in a folder for each name. Times in the files are ahead of the switch's
-    /// own by `ahead_ns`.
+    /// Creates `NAME.pcap` in `dir` for each name. `time_offset_ns` is added to the switch's
+    /// timestamps.
     ///
     /// # Errors
     /// If a file cannot be created.
@@ -64,7 +65,7 @@ impl Capture {
         Ok(Capture { queue: Some(queue), writer: Some(writer), n_missed: 0, ahead_ns })
     }
 
-    /// Takes a copy of a packet that an end sent or got.
+    /// Queues a copy of a packet that `endpoint` sent or received.
     pub(super) fn add(&mut self, end: usize, time_ns: u64, frame: &[u8]) {
         let (frame, time_ns) = (frame.to_vec(), time_ns.saturating_add_signed(self.ahead_ns));
         let sent = self.queue.as_ref().map(|queue| queue.try_send(Packet { end, time_ns, frame }));
@@ -73,7 +74,7 @@ impl Capture {
         }
     }
 
-    /// Packets left out because the disk was too slow or full.
+    /// Number of packets omitted because the disk was too slow or full.
     pub(super) fn n_missed(&self) -> u64 {
         self.n_missed
     }
@@ -93,7 +94,6 @@ impl Drop for Capture {
     }
 }
 
-/// The file of one end.
 pub(super) fn file(folder: &Path, name: &str) -> PathBuf {
     folder.join(format!("{name}.pcap"))
 }

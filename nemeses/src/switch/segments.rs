@@ -1,16 +1,16 @@
-//! A large send as the packets that it stands for, each whole and with its checksums: what a
-//! network card makes of it.
+//! Software TCP segmentation offload: splits a large send into complete packets with checksums, as
+//! a network card would.
 //!
-//! Done only on links on which each packet has a fate of its own; elsewhere 64 KiB pass in one
-//! piece, which is ten times as fast.
+//! Frames are split only on links whose faults apply to individual packets. On other links up to 64
+//! KiB pass as one frame, which is ten times as fast.
 
 use super::packet::{
     Layout, PROTOCOL_TCP, VNET, complete_checksum, flag, large_send, renew_checksum,
     renew_header_checksum, word,
 };
 
-/// Calls `each` with every packet of a frame, in order; a frame that is no large send is one
-/// packet, with its checksum completed.
+/// Splits `frame` into packets and calls `visit` with each, in order. A frame that is not a large
+/// send yields one packet, with its checksum completed.
 pub(super) fn each_packet(
     frame: &mut [u8],
     layout: &Layout,
@@ -35,7 +35,8 @@ pub(super) fn each_packet(
     }
 }
 
-/// Makes the copied headers those of this packet: lengths, numbers, flags, checksums.
+/// Updates the lengths, IP ID, sequence number, flags and checksums in the headers that were copied
+/// from the large send.
 fn adapt(
     packet: &mut [u8],
     layout: &Layout,
@@ -62,7 +63,7 @@ fn adapt(
     renew_checksum(packet, layout);
 }
 
-/// The sizes of the IP packets that a frame stands for: how many, and the bytes of all.
+/// Returns the number of IP packets that `frame` splits into, and their total size in bytes.
 pub(super) fn wire_size(frame: &[u8], layout: &Layout) -> (u64, u64) {
     let bytes = (frame.len() - VNET) as u64;
     let Some((size, payload)) = large_send(frame).zip(layout.payload) else {

@@ -1,4 +1,5 @@
-//! What the switch should do, for every directed pair of ends, and what it did.
+//! The switch's link table, with the configured quality of each directed link, and the per-link
+//! packet counters.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +8,11 @@ use serde::{Deserialize, Serialize};
 use super::line::Cause;
 use crate::link::Quality;
 
-/// The qualities of all links. A value that is swapped as a whole.
+/// The quality of every directed link. The switch replaces the whole table on a change.
 #[derive(Debug, Default)]
 pub(super) struct Table {
     n_ends: usize,
-    /// By sender and receiver; healthy links have none.
+    /// Indexed by `from * n_endpoints + to`; `None` for a healthy link.
     links: Vec<Option<Box<Quality>>>,
 }
 
@@ -25,28 +26,28 @@ impl Table {
             (!quality.is_healthy()).then(|| Box::new(quality.clone()));
     }
 
-    /// The quality of a link; `None`: healthy.
+    /// Returns the quality of a link, or `None` if the link is healthy.
     pub(super) fn get(&self, from: usize, to: usize) -> Option<&Quality> {
         self.links.get(from * self.n_ends + to)?.as_deref()
     }
 }
 
-/// What a link did since the switch began.
+/// Packet counters of one directed link since the switch started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LinkCounts {
-    /// Packets delivered; a large send counts as the packets that it stands for.
+    /// Packets delivered; a large send counts as the number of packets it splits into.
     pub delivered: u64,
-    /// Their bytes, with IP headers.
+    /// Bytes delivered, including IP headers.
     pub bytes: u64,
     /// Packets not delivered, by cause.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub lost: BTreeMap<Cause, u64>,
     /// Packets delivered twice.
     pub duplicated: u64,
-    /// Packets delivered late enough to be overtaken.
+    /// Packets delayed so that later packets could overtake them.
     pub kept_back: u64,
-    /// Packets damaged, noticeably or not.
+    /// Packets corrupted, whether or not their checksum reveals it.
     pub damaged: u64,
 }
 

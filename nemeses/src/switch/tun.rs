@@ -1,8 +1,8 @@
-//! A TUN device: a network interface whose other side is a descriptor
-//! (linux/Documentation/networking/tuntap.rst).
+//! Creates TUN devices: network interfaces whose packets are read and written through a file
+//! descriptor (linux/Documentation/networking/tuntap.rst).
 //!
-//! With a vnet header and the offloads for checksums and large sends, a kernel hands over up to 64
-//! KiB at once, and takes as much.
+//! The devices use a vnet header with checksum and segmentation offload, so the kernel sends and
+//! accepts frames of up to 64 KiB.
 
 use std::net::Ipv4Addr;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
@@ -12,26 +12,25 @@ use rustix::fs::{Mode, OFlags};
 use crate::netlink::Netlink;
 use crate::{Error, Result, netns};
 
-/// Where the kernel offers TUN devices.
+/// Path of the TUN clone device.
 pub const DEVICE: &str = "/dev/net/tun";
 
-/// Packets that the kernel keeps for us while our thread is not running. By default 500, which a
-/// burst of datagrams overruns.
+/// Transmit queue length, which buffers packets while the switch thread is not running. A burst of
+/// datagrams overruns the default of 500.
 const QUEUE_PACKETS: u32 = 10_000;
 
-/// What the device can do: partial checksums, and large sends of TCP over IPv4 and IPv6
-/// (linux/if_tun.h).
+/// Offload flags: partial checksums, and TCP segmentation over IPv4 and IPv6 (linux/if_tun.h).
 const OFFLOADS: libc::c_int = 0x01 | 0x02 | 0x04;
 
 nix::ioctl_readwrite_bad!(set_interface, libc::TUNSETIFF, libc::ifreq);
 nix::ioctl_write_int_bad!(set_offload, libc::TUNSETOFFLOAD);
 
-/// Makes `eth0` in a network namespace, with an address and a route to everything else, and returns
-/// its other side.
+/// Creates the TUN device `eth0` in `namespace`, with an address and a default route, and returns
+/// its file descriptor.
 ///
 /// # Errors
-/// If the device file cannot be opened (it is for root alone on some machines), or the kernel has
-/// no TUN or refuses.
+/// If the device file cannot be opened (some machines restrict it to root), or the kernel lacks TUN
+/// support or rejects a request.
 pub(super) fn open(namespace: impl AsFd, address: Ipv4Addr, gateway: Ipv4Addr) -> Result<OwnedFd> {
     netns::in_namespace(namespace, || {
         let device = open_device("eth0")?;
@@ -45,25 +44,24 @@ pub(super) fn open(namespace: impl AsFd, address: Ipv4Addr, gateway: Ipv4Addr) -
     })?
 }
 
-/// Whether the calling user may open the device file; nothing is made.
+/// Checks that the current user can open the TUN device file. Creates no device.
 ///
 /// # Errors
-/// Says what refuses.
+/// If the file cannot be opened.
 pub fn may_open() -> Result<()> {
     open_file().map(drop)
 }
 
-/// Whether TUN devices can be had: opens the device file and makes one in a fresh network
-/// namespace.
+/// Checks that TUN devices work, by creating one in a fresh network namespace.
 ///
 /// # Errors
-/// Says what refuses; the caller says what to do about it.
+/// Names the step that failed; the caller suggests the fix.
 pub fn can_open() -> Result<()> {
     netns::in_namespace(netns::new_namespace()?, || open_device("eth0").map(drop))?
 }
 
-/// Makes a device in the calling thread's network namespace; it is down. It goes with the last
-/// descriptor.
+/// Creates a TUN device in the calling thread's network namespace. The device starts in the down
+/// state and is removed when its last descriptor is closed.
 ///
 /// # Errors
 /// As [`open`].
@@ -86,13 +84,13 @@ fn configure(device: &OwnedFd, name: &str) -> nix::Result<()> {
             ifru_flags: (libc::IFF_TUN | libc::IFF_NO_PI | libc::IFF_VNET_HDR) as libc::c_short,
         },
     };
-    // The last byte stays 0.
+    // Keep the last byte as the NUL terminator.
     for (to, from) in interface.ifr_name[..libc::IFNAMSIZ - 1].iter_mut().zip(name.bytes()) {
         *to = from as libc::c_char;
     }
-    // SAFETY: the descriptor is open for the length of both calls. The first reads and writes one
-    // `ifreq` (the kernel writes the name back), a local of that type that nothing else refers to;
-    // the second takes a number.
+    // SAFETY: the descriptor stays open during both calls. The first call reads and writes one
+    // `ifreq` (the kernel writes the name back), which is an unaliased local. The second call takes
+    // an integer.
     unsafe {
         set_interface(device.as_raw_fd(), &raw mut interface)?;
         set_offload(device.as_raw_fd(), OFFLOADS)?;

@@ -1,12 +1,12 @@
-//! System calls of a node that Squall answers in place of the kernel, by seccomp_unotify(2).
+//! Intercepts some system calls of a node with seccomp_unotify(2) and handles them in user space.
 //!
-//! | call | why | answered by |
+//! | system call | reason | handled by |
 //! |---|---|---|
-//! | `sync`, `syncfs` | FUSE does not pass them to the disk | the disk's server ([`disk::whole`](crate::disk::whole)) |
-//! | waits until a wall-clock time | the kernel compares the deadline with the true clock | the node's init |
+//! | `sync`, `syncfs` | FUSE does not pass them to the disk | the disk server ([`disk::whole`](crate::disk::whole)) |
+//! | waits with a wall-clock deadline | the kernel compares the deadline with the real clock | the node's init process |
 //!
-//! A process can have only one listener. If the node has a disk, the disk's server receives all calls
-//! and forwards the others to the init.
+//! A process can have only one seccomp listener. If the node has a simulated disk, the disk server
+//! receives all calls and forwards the timed waits to the init process.
 
 mod waits;
 
@@ -21,23 +21,25 @@ use self::waits::Waits;
 use crate::error::{Error, Result};
 use crate::seccomp::{Call, Listener, Rule};
 
-/// What the disk's server needs to answer a node's calls; see
+/// The descriptors that the disk server needs to handle a node's intercepted system calls; see
 /// [`Disk::heed_calls`](crate::disk::Disk::heed_calls).
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct DiskCalls {
-    /// The listener at which all calls arrive.
+    /// The seccomp listener that receives all intercepted calls.
     pub listener: OwnedFd,
-    /// The socket through which the server forwards the calls that the init answers.
+    /// The socket on which the disk server forwards calls to the node's init process.
     pub forward: OwnedFd,
 }
 
-/// In a node's init: intercepts the calls of the processes that this thread starts from now on, and
-/// answers them on threads of its own. `clock` is the node's clock page, if its clock can be moved.
-/// With `has_disk`, the result must be given to the disk's server.
+/// Intercepts the system calls of the processes that this thread starts from now on, and handles
+/// them on background threads. Must be called in the node's init process.
+///
+/// `clock_page` is the node's clock page, if clock faults are enabled. With `has_disk`, the result
+/// must be passed to the disk server.
 ///
 /// # Errors
-/// If the kernel is older than 5.0, or if a container engine listens already.
+/// If the kernel is older than 5.0, or a container engine has already installed a listener.
 pub fn intercept(clock: Option<&Path>, has_disk: bool) -> Result<Option<DiskCalls>> {
     let mut rules: Vec<Rule> = Vec::new();
     if has_disk {
@@ -51,7 +53,7 @@ pub fn intercept(clock: Option<&Path>, has_disk: bool) -> Result<Option<DiskCall
     }
     let start = || -> io::Result<Option<DiskCalls>> {
         let page = clock.map(File::open).transpose()?;
-        // A thread that sleeps in a held call must notice signals, and pauses.
+        // A thread that is blocked in a timed wait must still react to signals and pauses.
         let listener = Listener::install(&rules, page.is_some())?;
         let waits = page.map(|page| Waits::start(listener.clone(), page)).transpose()?;
         let sockets = has_disk.then(UnixStream::pair).transpose()?;
@@ -69,7 +71,8 @@ pub fn intercept(clock: Option<&Path>, has_disk: bool) -> Result<Option<DiskCall
     })
 }
 
-/// Answers calls, which come from the listener or are `forwarded`, until the init ends.
+/// Handles system calls until the init process exits. Reads them from `forwarded` if it is given,
+/// otherwise from the listener.
 fn serve(listener: &Listener, mut forwarded: Option<UnixStream>, waits: Option<&Waits>) {
     loop {
         let call = match &mut forwarded {
@@ -80,7 +83,7 @@ fn serve(listener: &Listener, mut forwarded: Option<UnixStream>, waits: Option<&
             }
             None => match listener.receive() {
                 Ok(call) => call,
-                // Its thread was interrupted or killed meanwhile.
+                // The calling thread was interrupted or killed in the meantime.
                 Err(_) => continue,
             },
         };

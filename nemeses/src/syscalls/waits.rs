@@ -1,10 +1,11 @@
-//! Waits until a time of the node's wall clock: `sem_timedwait`, `pthread_cond_timedwait`,
-//! `clock_nanosleep`.
+//! Makes waits with an absolute wall-clock deadline (`sem_timedwait`, `pthread_cond_timedwait`,
+//! `clock_nanosleep`) follow the node's skewed clock.
 //!
-//! The program computes its deadline from the moved clock, and the kernel would compare it with the
-//! true one. So the call is held here until the moved clock reaches the deadline. A held futex wait
-//! cannot be woken by the kernel; instead its word is polled, and the call returns when the word has
-//! changed. futex(2) allows such a return at any time, and every caller checks its condition again.
+//! The program computes its deadline from the skewed clock, but the kernel would compare it with
+//! the real clock. This module therefore holds the call until the skewed clock reaches the
+//! deadline. The kernel cannot wake a held futex wait, so the futex word is polled and the call
+//! returns once the word has changed. futex(2) allows spurious wake-ups, so every caller rechecks
+//! its condition.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -16,25 +17,25 @@ use std::time::{Duration, Instant};
 use crate::clock::{read_slot, true_ns};
 use crate::seccomp::{Call, Condition, Listener, Rule};
 
-/// The start of the line in a node's log that names a call whose deadline a clock fault did not move.
+/// Prefix of the node log line that names a system call whose deadline ignores clock faults.
 pub const UNMOVED_WAIT: &str = "squall: a clock fault does not move the deadline of ";
 
-/// Pause between two checks of the held calls.
+/// Interval at which held system calls are checked.
 const POLL: Duration = Duration::from_millis(1);
 
-/// Longest time for which a futex wait is held. It bounds the delay of a wake-up that left the word
-/// unchanged. While the clock is right, shorter waits are left to the kernel.
+/// Maximum time for which a futex wait is held. This bounds the delay of a wake-up that left the
+/// futex word unchanged. While the clock is not skewed, the kernel handles shorter waits.
 const SLICE: Duration = Duration::from_millis(100);
 
-/// Deadlines from the year 2001 on are times of the wall clock; monotonic clocks do not get so far.
+/// Deadlines from the year 2001 on are wall-clock times; monotonic clocks never get that high.
 const WALL_CLOCK_NS_MIN: i64 = 1_000_000_000 * 1_000_000_000;
 
-/// The bits of a futex operation that say what it does, and by which clock.
+/// Mask for the bits of a futex operation that select the command and the clock.
 const OPERATION: libc::c_int = !libc::FUTEX_PRIVATE_FLAG;
 
 const WAIT: libc::c_int = libc::FUTEX_WAIT_BITSET | libc::FUTEX_CLOCK_REALTIME;
 
-/// The calls that may have a deadline on the wall clock.
+/// Returns the filter rules for the system calls that can take a wall-clock deadline.
 pub(super) fn rules() -> Vec<Rule> {
     let rule = |number, conditions: &[Condition]| Rule { number, conditions: conditions.to_vec() };
     let futex = |value| {
@@ -55,13 +56,13 @@ pub(super) fn rules() -> Vec<Rule> {
     ]
 }
 
-/// Writes to the node's log that a clock fault does not reach this call.
+/// Writes to the node's log that clock faults do not affect the deadline of `syscall_name`.
 pub(super) fn report_unmoved(call: &str) {
-    // One write, so that the node's own output cannot split the line.
+    // Use a single write, so that the node's own output cannot split the line.
     let _ = io::stderr().write_all(format!("{UNMOVED_WAIT}{call}\n").as_bytes());
 }
 
-/// Answers the timed waits of one node.
+/// Handles the intercepted timed waits of one node.
 pub(super) struct Waits {
     listener: Listener,
     page: File,
@@ -69,17 +70,17 @@ pub(super) struct Waits {
     has_reported: AtomicBool,
 }
 
-/// A call that is held until its deadline.
+/// A timed wait that stays blocked until the node's clock reaches its deadline.
 struct HeldWait {
     call: Call,
     memory: File,
-    /// On the node's clock, in nanoseconds since 1970.
+    /// Deadline on the node's clock, in nanoseconds since the Unix epoch.
     deadline_ns: i64,
     since: Instant,
 }
 
 impl Waits {
-    /// Starts the thread that ends held calls. `page` is the node's clock page.
+    /// Starts the thread that completes held waits.
     pub(super) fn start(listener: Listener, page: File) -> io::Result<Waits> {
         let (held, arrivals) = mpsc::channel();
         let (own_listener, own_page) = (listener.clone(), page.try_clone()?);
@@ -88,7 +89,7 @@ impl Waits {
         Ok(Waits { listener, page, held, has_reported: AtomicBool::new(false) })
     }
 
-    /// Holds a call, or leaves it to the kernel.
+    /// Holds `call` until its deadline on the node's clock, or passes it to the kernel.
     pub(super) fn answer(&self, call: &Call) {
         let clock = read_slot(&self.page).unwrap_or_default();
         let is_right = clock.is_right();
@@ -125,7 +126,7 @@ impl Waits {
     }
 }
 
-/// Reads a `timespec`; `None` for one that the kernel is to refuse.
+/// Reads a `timespec` from the caller's memory; `None` if it is unreadable or invalid.
 fn read_time_ns(memory: &File, address: u64) -> Option<i64> {
     let mut bytes = [0; 16];
     memory.read_exact_at(&mut bytes, address).ok()?;
@@ -134,7 +135,7 @@ fn read_time_ns(memory: &File, address: u64) -> Option<i64> {
     is_valid.then(|| seconds.saturating_mul(1_000_000_000).saturating_add(nanoseconds))
 }
 
-/// Ends each held call when it is due.
+/// Completes each held wait when it is due. Runs until the handler is dropped.
 fn poll(listener: &Listener, page: &File, arrivals: &Receiver<HeldWait>) {
     let mut held: Vec<HeldWait> = Vec::new();
     loop {
@@ -156,7 +157,8 @@ fn poll(listener: &Listener, page: &File, arrivals: &Receiver<HeldWait>) {
 }
 
 impl HeldWait {
-    /// What the call returns if it ends now, when the node's clock shows `now_ns`.
+    /// Returns the system call's result if the wait is over at node time `now_ns`, or `None` to
+    /// keep waiting.
     fn result(&self, now_ns: i64) -> Option<Result<i32, i32>> {
         let is_due = now_ns >= self.deadline_ns;
         if self.call.number != libc::SYS_futex {
@@ -167,7 +169,7 @@ impl HeldWait {
             Ok(()) if i32::from_ne_bytes(word) != self.call.int(2) => Some(Ok(0)),
             Ok(()) if is_due => Some(Err(libc::ETIMEDOUT)),
             Ok(()) => (self.since.elapsed() >= SLICE).then_some(Ok(0)),
-            // The word's memory was freed after a wake-up.
+            // The futex word's memory was freed after a wake-up.
             Err(_) => Some(Ok(0)),
         }
     }

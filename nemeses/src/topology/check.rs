@@ -1,4 +1,4 @@
-//! What makes no sense in a topology that a person wrote.
+//! Validation of user-written topologies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,20 +7,20 @@ use super::{Tier, Topology};
 use crate::link::CLIENTS;
 use crate::ordered::Gather;
 
-/// Most nodes, as of every cluster.
+/// Maximum number of nodes; the same limit applies to every cluster.
 pub(super) const NODES_MAX: usize = 100;
-/// Most racks: each is a namespace with rules of its own.
+/// Maximum number of racks; each rack needs a network namespace with its own rules.
 pub(super) const RACKS_MAX: usize = 32;
-/// Most spines: what larger networks have for each pod.
+/// Maximum number of spines, comparable to one pod of a large network.
 const SPINES_MAX: u32 = 8;
-/// Longer than any link on earth, and than most time limits of stores.
+/// Maximum latency; above that of any terrestrial link, and above most database timeouts.
 const LATENCY_US_MAX: u64 = 10_000_000;
 
 impl Topology {
-    /// Checks everything that can be said without knowing the cluster.
+    /// Checks every property of the topology that does not depend on the cluster.
     ///
     /// # Errors
-    /// One sentence with the value at fault.
+    /// A one-sentence message that names the invalid value.
     pub fn check(&self) -> Result<(), String> {
         if self.racks.is_empty() {
             return Err("a topology needs `racks`, or a `shape` such as \"3x2\"".into());
@@ -47,7 +47,7 @@ impl Topology {
         AddressPlan::carve(self).map(drop)
     }
 
-    /// Checks that it has exactly the nodes of a cluster.
+    /// Checks that the topology lists exactly the cluster's `nodes`.
     ///
     /// # Errors
     /// Names the node that is missing, or that does not exist.
@@ -67,8 +67,8 @@ impl Topology {
         }
     }
 
-    /// The times between domains that delay nothing, as the topology has no two such domains: each
-    /// with what is missing. A table may name them all the same, so that it fits clusters of any
+    /// Returns a message for each latency setting that has no effect, because no two domains are
+    /// separated at that tier. Such settings are allowed, so that one table fits clusters of any
     /// size.
     #[must_use]
     pub fn idle_latencies(&self) -> Vec<String> {
@@ -84,7 +84,7 @@ impl Topology {
         .collect()
     }
 
-    /// Refuses times between domains of which none delays anything.
+    /// Rejects a topology in which latencies are set but none has any effect.
     fn check_latency(&self) -> Result<(), String> {
         let n_times = self.latencies().iter().filter(|(_, us, ..)| *us > 0).count();
         let mut idle = self.idle_latencies();
@@ -94,8 +94,8 @@ impl Topology {
         Ok(())
     }
 
-    /// The time between domains of each tier, with the tier's plural and what two nodes must be in
-    /// to be that far apart.
+    /// Returns, for each tier, its latency, its plural name, and a description of the domains that
+    /// the latency requires.
     fn latencies(&self) -> [(Tier, u64, &'static str, &'static str); 3] {
         [
             (Tier::Rack, self.latency.racks, "racks", "two racks in the same zone"),
@@ -158,7 +158,7 @@ impl Topology {
     }
 }
 
-/// Names reach command lines and pages: short and plain.
+/// Checks that a domain name is short and safe to use in command lines and HTML pages.
 fn check_name(name: &str) -> Result<(), String> {
     let plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     let fits = (1..=32).contains(&name.len()) && name.bytes().all(plain) && name != CLIENTS;

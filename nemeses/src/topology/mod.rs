@@ -1,4 +1,5 @@
-//! Failure domains: which node stands in which rack, zone and region, and how racks are joined.
+//! Failure domains: the rack, zone and region of each node, and the leaf-spine network between
+//! racks.
 //!
 //! ```text
 //!  spine 1 ─┬──────────┬──────────┬─ …          every leaf is linked to every spine
@@ -7,23 +8,22 @@
 //!          n1 n2       n3 n4      clients
 //! ```
 //!
-//! Pure data: subnets, ways and qualities follow from it without a look at any machine. Who builds
-//! it is another matter: on the kernel's network leaves and spines are namespaces
-//! ([`crate::Fabric`]); on the switch a way is the same and a hop is not counted.
+//! A topology is pure data: subnets, routes and link qualities are derived from it without
+//! inspecting the machine. On the kernel network, leaves and spines are namespaces
+//! ([`crate::Fabric`]). On the user-space switch, routes are the same but hops are not counted.
 //!
-//! **The main decision: the way of a packet is known.** Between two racks it goes by one spine,
-//! chosen by the leaf for each destination, as a router that hashes addresses does (Linux:
-//! `fib_multipath_hash_policy` 0, RFC 2992), but by a rule that everybody can repeat. So a lost
-//! spine is a set of directed links, which is applied, proved and healed like any partition; and
-//! the way back may be another one.
+//! Routing is deterministic. A packet between two racks crosses one spine, which the leaf selects
+//! per destination. This resembles a router that hashes addresses (Linux
+//! `fib_multipath_hash_policy` 0, RFC 2992), but the rule is reproducible. A failed spine is
+//! therefore a known set of directed links, which is applied, verified and healed like any
+//! partition. The return route may use another spine. The kernel's own equal-cost multipath routing
+//! is unsuitable: its hash seed is private, so the links affected by a failed spine could not be
+//! predicted.
 //!
-//! **The one not taken:** equal-cost routes hashed by the kernel. Its seed is the kernel's own, so
-//! nobody could say beforehand whom a lost spine hits.
-//!
-//! - [`Topology`], [`Rack`], [`Tier`]: the domains, and who is in which
-//! - `shape`: `3x2`; `written`: the table of a plan; `check`: what makes no sense
-//! - [`subnets`]: one network carved into subnets
-//! - `ways`: spines, and the links that a domain's loss or distance concerns
+//! - [`Topology`], [`Rack`], [`Tier`]: the domains and their nodes
+//! - `shape`: the `3x2` shorthand; `syntax`: the table in a plan; `check`: validation
+//! - [`subnets`]: the division of one network into subnets
+//! - `routes`: spine selection, and the links affected by a domain's failure or latency
 
 mod check;
 mod shape;
@@ -47,13 +47,13 @@ use self::written::Table;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "written::Written", into = "Table")]
 pub struct Topology {
-    /// The network that the subnets of racks are carved from.
+    /// The network from which the rack subnets are allocated.
     pub cidr: Cidr,
-    /// How many spines join the leaves.
+    /// Number of spine switches that connect the leaves.
     pub spines: u32,
-    /// How far apart domains are.
+    /// One-way latency between failure domains.
     pub latency: Latency,
-    /// The racks, with all nodes.
+    /// The racks, which together contain every node.
     pub racks: Vec<Rack>,
 }
 
@@ -101,10 +101,10 @@ pub enum Tier {
 }
 
 impl Tier {
-    /// From the smallest to the largest.
+    /// All tiers, from the smallest to the largest.
     pub const ALL: [Tier; 3] = [Tier::Rack, Tier::Zone, Tier::Region];
 
-    /// The name that flags and messages use.
+    /// Returns the tier's name as used in flags and messages.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -122,7 +122,7 @@ impl fmt::Display for Tier {
 }
 
 impl Latency {
-    /// Whether all domains are next to each other.
+    /// Returns whether all latencies are zero.
     #[must_use]
     pub fn is_none(&self) -> bool {
         *self == Latency::default()
@@ -130,7 +130,7 @@ impl Latency {
 }
 
 impl Rack {
-    /// The domain of a tier that it is in, or is.
+    /// Returns the name of the rack, its zone or its region, depending on `tier`.
     #[must_use]
     pub fn domain(&self, tier: Tier) -> &str {
         match tier {
@@ -140,26 +140,26 @@ impl Rack {
         }
     }
 
-    /// The largest tier that divides it from another; `None` if it is the same.
+    /// Returns the largest tier at which two racks differ; `None` for the same rack.
     fn divided_from(&self, other: &Rack) -> Option<Tier> {
         Tier::ALL.into_iter().rev().find(|tier| self.domain(*tier) != other.domain(*tier))
     }
 }
 
 impl Topology {
-    /// The place of a node's rack among the racks.
+    /// Returns the index of the rack that contains `node`.
     #[must_use]
     pub fn rack_of(&self, node: &str) -> Option<usize> {
         self.racks.iter().position(|rack| rack.nodes.iter().any(|known| known == node))
     }
 
-    /// The domain of a tier that a node is in.
+    /// Returns the name of the rack, zone or region that contains `node`.
     #[must_use]
     pub fn domain_of(&self, node: &str, tier: Tier) -> Option<&str> {
         self.rack_of(node).map(|rack| self.racks[rack].domain(tier))
     }
 
-    /// The names of all domains of a tier, in the order of their first racks.
+    /// Returns the names of all domains of a tier, in order of first appearance.
     #[must_use]
     pub fn domains(&self, tier: Tier) -> Vec<&str> {
         let mut seen = BTreeSet::new();
@@ -167,7 +167,7 @@ impl Topology {
         names.filter(|name| seen.insert(*name)).collect()
     }
 
-    /// The tier of a domain, and its nodes; `None` if no domain is called so.
+    /// Returns the tier and the nodes of the domain `name`, if it exists.
     #[must_use]
     pub fn domain(&self, name: &str) -> Option<(Tier, Vec<String>)> {
         let tier = Tier::ALL.into_iter().find(|tier| self.domains(*tier).contains(&name))?;
@@ -175,13 +175,13 @@ impl Topology {
         Some((tier, inside.flat_map(|rack| rack.nodes.clone()).collect()))
     }
 
-    /// The largest tier that divides the nodes; `None` if all are in one rack.
+    /// Returns the largest tier with more than one domain; `None` if there is only one rack.
     #[must_use]
     pub fn outermost(&self) -> Option<Tier> {
         Tier::ALL.into_iter().rev().find(|tier| self.domains(*tier).len() > 1)
     }
 
-    /// Gives more nodes places: one after the other into the racks by turns.
+    /// Assigns additional nodes to the racks, round-robin.
     pub fn place_more(&mut self, nodes: &[String]) {
         let n_racks = self.racks.len().max(1);
         for (place, node) in nodes.iter().enumerate() {
@@ -191,7 +191,7 @@ impl Topology {
         }
     }
 
-    /// Number of nodes.
+    /// Returns the total number of nodes in all racks.
     #[must_use]
     pub fn n_nodes(&self) -> usize {
         self.racks.iter().map(|rack| rack.nodes.len()).sum()
@@ -199,7 +199,7 @@ impl Topology {
 }
 
 impl fmt::Display for Topology {
-    /// `3 racks in 1 zone, 2 spines`, as the report has it.
+    /// Formats a summary for the report, such as `4 racks in 2 zones, 2 spines`.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let count = |n: usize, noun: &str| format!("{n} {noun}{}", if n == 1 { "" } else { "s" });
         write!(formatter, "{}", count(self.racks.len(), "rack"))?;

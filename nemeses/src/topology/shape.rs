@@ -1,5 +1,5 @@
-//! A topology in a word: `3x2` is three racks of two nodes, `2x3x2` two zones of such racks,
-//! `2x2x3x2` two regions of such zones.
+//! Parses the topology shorthand: `3x2` is three racks of two nodes, `2x3x2` is two zones of such
+//! racks, and `2x2x3x2` is two regions of such zones.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,19 +8,19 @@ use super::check::{NODES_MAX, RACKS_MAX};
 use super::subnets::Cidr;
 use super::{Latency, Rack, Topology};
 
-/// As many spines as it takes to lose one and have one left.
+/// Default number of spines: the fewest that tolerate the failure of one.
 pub(super) const SPINES: u32 = 2;
 
-/// How many of each there are in the next larger one, from the largest on.
+/// The dimensions of a regular topology, as written in the `3x2` shorthand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shape {
-    /// Regions.
+    /// Number of regions.
     pub regions: u32,
-    /// Zones in a region.
+    /// Number of zones per region.
     pub zones: u32,
-    /// Racks in a zone.
+    /// Number of racks per zone.
     pub racks: u32,
-    /// Nodes in a rack.
+    /// Number of nodes per rack.
     pub nodes: u32,
 }
 
@@ -43,7 +43,7 @@ impl FromStr for Shape {
         let mut factors = [1; 4];
         let own = &mut factors[4 - parts.len()..];
         for (factor, part) in own.iter_mut().zip(&parts) {
-            // What does not fit is too many in any case.
+            // A number that overflows `u32` exceeds the limits below anyway.
             *factor = part.parse().unwrap_or(u32::MAX);
         }
         if own.contains(&0) {

@@ -1,8 +1,8 @@
-//! One network carved into subnets of the same size: one for each rack, and the last for the
-//! border, with clients and spines.
+//! Divides a topology's network into equal subnets: one per rack, and a last one (the border
+//! subnet) for clients and spines.
 //!
-//! In a subnet the first address is its leaf's, the ones behind it are the nodes'; network and
-//! broadcast address are nobody's (RFC 950).
+//! The first host address of a subnet belongs to its leaf router, and the nodes follow. The network
+//! and broadcast addresses are not assigned (RFC 950).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,60 +27,60 @@ pub struct Cidr {
     bits: u8,
 }
 
-/// The addresses of everything in a topology.
+/// The subnets and IP addresses assigned to the racks, nodes, clients and spines of a topology.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddressPlan {
     /// The subnet of each rack, in order.
     pub racks: Vec<Cidr>,
     /// The subnet of clients and spines.
     pub border: Cidr,
-    /// The nodes and the clients, by name.
+    /// The address of each node and of the clients, by name.
     pub ends: BTreeMap<String, Ipv4Addr>,
-    /// The spines, in order.
+    /// The address of each spine, in order.
     pub spines: Vec<Ipv4Addr>,
-    /// The address of a balancer, if there is to be one.
+    /// The address reserved for a load balancer.
     pub balancer: Ipv4Addr,
 }
 
 impl Cidr {
-    /// A network that is written in the program.
+    /// Creates a network from an address and a prefix length, without validation; for constants.
     #[must_use]
     pub const fn of(network: Ipv4Addr, bits: u8) -> Cidr {
         Cidr { network, bits }
     }
 
-    /// Whether an address is in both.
+    /// Returns whether the two networks have an address in common.
     #[must_use]
     pub fn overlaps(self, other: Cidr) -> bool {
         let mask = u32::MAX << (32 - self.bits.min(other.bits));
         (self.network.to_bits() ^ other.network.to_bits()) & mask == 0
     }
 
-    /// The network's own address.
+    /// Returns the network address, in which all host bits are zero.
     #[must_use]
     pub fn network(self) -> Ipv4Addr {
         self.network
     }
 
-    /// How many bits of its addresses are the same.
+    /// Returns the prefix length: 16 for `10.77.0.0/16`.
     #[must_use]
     pub fn bits(self) -> u8 {
         self.bits
     }
 
-    /// The address at a place, from 0, which is the network's own.
+    /// Returns the address at `offset` from the network address.
     #[must_use]
     pub fn at(self, place: u32) -> Ipv4Addr {
         Ipv4Addr::from_bits(self.network.to_bits().wrapping_add(place))
     }
 
-    /// Of a rack's subnet, or the border's: the router's.
+    /// Returns the address of the subnet's router, which is the first host address.
     #[must_use]
     pub fn gateway(self) -> Ipv4Addr {
         self.at(1)
     }
 
-    /// Addresses that hosts can have.
+    /// Returns the number of addresses, excluding the network and broadcast addresses.
     fn room(self) -> u64 {
         (1u64 << (32 - self.bits)).saturating_sub(2)
     }
@@ -149,14 +149,14 @@ impl TryFrom<String> for Cidr {
 }
 
 impl AddressPlan {
-    /// Carves the topology's network.
+    /// Divides the topology's network into subnets and assigns all addresses.
     ///
     /// # Errors
-    /// If a subnet has no room for what is to be in it.
+    /// If the subnets are too small for the hosts that they must hold.
     pub fn carve(topology: &Topology) -> Result<AddressPlan, String> {
         let cidr = topology.cidr;
         let n_subnets = topology.racks.len() as u32 + 1;
-        // As many as a power of two holds.
+        // Round the number of subnets up to a power of two.
         let bits = u32::from(cidr.bits) + n_subnets.next_power_of_two().trailing_zeros();
         let too_small = |what: &str, n: usize| {
             format!(
@@ -167,7 +167,8 @@ impl AddressPlan {
         };
         let fullest = topology.racks.iter().rev().max_by_key(|rack| rack.nodes.len());
         let n_nodes = fullest.map_or(0, |rack| rack.nodes.len());
-        // A leaf and its nodes; the border, the clients, the spines and a balancer.
+        // A rack holds its nodes and a leaf. The border subnet holds the spines, the border router,
+        // the clients and a load balancer.
         let (in_rack, at_border) = (n_nodes + 1, topology.spines as usize + 3);
         let subnet =
             |place: u32| Cidr { network: cidr.at(place << (32 - bits).min(31)), bits: bits as u8 };

@@ -1,4 +1,4 @@
-//! Topologies from words and tables, their subnets, and the ways through them.
+//! Tests of topology parsing, subnet allocation and routing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -274,7 +274,7 @@ fn a_network_that_is_too_small_is_refused_by_who_finds_no_room() {
         let topology = Topology { cidr: cidr.parse().unwrap(), ..of(shape) };
         topology.check()
     };
-    // Four subnets of /29 have room for six hosts each: a leaf and five nodes.
+    // Each of the four /29 subnets has six host addresses: one leaf router and five nodes.
     assert_eq!(carve("3x5", "192.168.0.0/27"), Ok(()));
     assert_eq!(
         carve("3x6", "192.168.0.0/27").unwrap_err(),
@@ -291,7 +291,7 @@ fn a_network_that_is_too_small_is_refused_by_who_finds_no_room() {
     }
 }
 
-/// The links of a topology by brute force.
+/// Enumerates every directed link between the nodes and the clients of `topology`.
 fn every_link(topology: &Topology) -> Vec<Pair> {
     let ends: Vec<String> =
         (1..=topology.n_nodes()).map(|n| format!("n{n}")).chain([CLIENTS.into()]).collect();

@@ -1,4 +1,5 @@
-//! Which way packets go between racks, and which links a domain's loss or distance concerns.
+//! Routing between racks: selects the spine for each directed link, and finds the links affected by
+//! a domain's failure or latency.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +8,11 @@ use crate::link::{CLIENTS, Pair, Quality};
 use crate::ordered::Gather;
 
 impl Topology {
-    /// The spine, from 0, by which packets go from one end to another; `None` if both are behind
-    /// the same leaf, or one is nobody.
+    /// Returns the zero-based index of the spine that carries `pair`'s packets; `None` if both
+    /// endpoints are behind the same leaf or one is unknown.
     ///
-    /// A leaf chooses for each destination: its own place, that of the destination's rack and that
-    /// of the destination in it, added up.
+    /// The index is the sum of the source leaf index, the destination leaf index and the
+    /// destination's index in its rack, modulo the number of spines.
     #[must_use]
     pub fn spine_of(&self, pair: &Pair) -> Option<u32> {
         let ((from, _), (to, place)) = (self.leaf_of(&pair.from)?, self.leaf_of(&pair.to)?);
@@ -19,7 +20,8 @@ impl Topology {
         (from != to).then(|| number % self.spines)
     }
 
-    /// The place of an end's leaf, the border behind all racks, and the end's place behind it.
+    /// Returns an endpoint's leaf index and its index behind that leaf. The clients' leaf (the
+    /// border router) comes after all racks.
     fn leaf_of(&self, end: &str) -> Option<(usize, usize)> {
         if end == CLIENTS {
             return Some((self.racks.len(), 0));
@@ -29,7 +31,7 @@ impl Topology {
         Some((rack, place))
     }
 
-    /// All directed links, the clients' included.
+    /// Returns all directed links, including those of the clients.
     fn links(&self) -> impl Iterator<Item = Pair> + '_ {
         let ends = || {
             let nodes = self.racks.iter().flat_map(|rack| &rack.nodes);
@@ -40,20 +42,20 @@ impl Topology {
         })
     }
 
-    /// Whether any link goes by a spine. Found at the first few links, where
-    /// [`Topology::links_by_spine`] looks at all.
+    /// Returns whether any link crosses `spine`. Unlike [`Topology::links_by_spine`], it stops at
+    /// the first match.
     pub(crate) fn is_busy(&self, spine: u32) -> bool {
         self.links().any(|pair| self.spine_of(&pair) == Some(spine))
     }
 
-    /// The links that are lost with a spine.
+    /// Returns the directed links that fail if `spine` fails.
     #[must_use]
     pub fn links_by_spine(&self, spine: u32) -> Vec<Pair> {
         self.links().filter(|pair| self.spine_of(pair) == Some(spine)).collect()
     }
 
-    /// The links that are lost with the leaves of a domain: all of its nodes', also among
-    /// themselves if they are behind a lost leaf.
+    /// Returns the links that fail with a domain's leaves: every link to or from its nodes,
+    /// including the links among them.
     #[must_use]
     pub fn links_of_domain(&self, name: &str) -> Vec<Pair> {
         let inside = self.domain(name).map_or_else(Vec::new, |(_, nodes)| nodes);
@@ -61,7 +63,7 @@ impl Topology {
         self.links().filter(touches).collect()
     }
 
-    /// The links between a domain and all others, the clients aside.
+    /// Returns the links between nodes inside and outside the domain, excluding client links.
     #[must_use]
     pub fn links_across(&self, name: &str) -> Vec<Pair> {
         let inside = self.domain(name).map_or_else(Vec::new, |(_, nodes)| nodes);
@@ -70,7 +72,7 @@ impl Topology {
         self.links().filter(between_nodes).filter(crosses).collect()
     }
 
-    /// What links are like while nothing is wrong; who is not named has no latency.
+    /// Returns the link qualities when no fault is active. Links without latency are omitted.
     #[must_use]
     pub fn base(&self) -> BTreeMap<Pair, Quality> {
         let far = |pair: Pair| {
@@ -81,13 +83,14 @@ impl Topology {
         self.links().filter_map(far).gather()
     }
 
-    /// How long a packet takes at most from one node to another while nothing is wrong, in µs.
+    /// Returns the highest one-way latency between two nodes when no fault is active, in µs.
     #[must_use]
     pub fn farthest_us(&self) -> u64 {
         self.base().values().map(|quality| quality.delay_us).max().unwrap_or(0)
     }
 
-    /// That of the largest tier that divides two nodes.
+    /// Returns the latency of the largest tier that separates two nodes; `None` within a rack or
+    /// for clients.
     fn latency_us(&self, pair: &Pair) -> Option<u64> {
         let (from, to) = (self.rack_of(&pair.from)?, self.rack_of(&pair.to)?);
         Some(match self.racks[from].divided_from(&self.racks[to])? {

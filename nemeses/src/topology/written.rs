@@ -1,5 +1,5 @@
-//! A topology as plans have it: a shape in a word, or a table with every rack. What is read is
-//! checked; what is written has every rack.
+//! Serialisation of a topology in a plan, as a shape string or as a table of racks. Deserialisation
+//! validates the topology; serialisation always lists every rack.
 
 use std::borrow::Cow;
 
@@ -12,7 +12,7 @@ use super::shape::SPINES;
 use super::subnets::Cidr;
 use super::{Latency, Rack, Shape, Topology};
 
-/// What stands in a plan.
+/// A topology as written in a plan, before validation.
 pub(super) enum Written {
     Shape(String),
     Table(Table),
@@ -44,18 +44,16 @@ fn spines() -> u32 {
     SPINES
 }
 
-/// The zone of racks that name none.
 pub(super) fn only_zone() -> String {
     "zone1".into()
 }
 
-/// The region of racks that name none.
 pub(super) fn only_region() -> String {
     "region1".into()
 }
 
 impl<'de> Deserialize<'de> for Written {
-    /// Not an untagged enum: its only message is that nothing matched.
+    /// Uses a visitor, because an untagged enum could report only that no variant matched.
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Written, D::Error> {
         struct Either;
 

@@ -1,4 +1,4 @@
-//! What is to be done when the world goes from one state to another.
+//! Computes the actions that take the cluster from one desired state to another.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,8 @@ use crate::link::{Pair, Quality};
 use crate::ordered::Gather;
 use crate::partition::Cuts;
 
-/// Who is to be treated otherwise than `before`, and how; what is healthy again has the default.
+/// Returns the entries whose value differs between `before` and `now`, with the new value. A
+/// missing entry counts as the default (healthy) value.
 pub fn differing<K: Ord + Clone, V: Clone + Default + PartialEq>(
     now: &BTreeMap<K, V>,
     before: &BTreeMap<K, V>,
@@ -27,57 +28,58 @@ pub fn differing<K: Ord + Clone, V: Clone + Default + PartialEq>(
         .gather()
 }
 
-/// What to do to get from one state to another.
+/// The actions that take the cluster from one desired state to another.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Change {
-    /// The whole new set of cuts, if it differs.
+    /// The complete new set of partition cuts, if it changed.
     pub cuts: Option<Cuts>,
-    /// The whole new network, cuts and all, if anything of it differs.
+    /// The new quality of every unhealthy link, including cuts, if any link changed.
     pub network: Option<BTreeMap<Pair, Quality>>,
-    /// Links that are bad in another way than before, cuts aside.
+    /// Links whose quality changes other than by a partition cut, with the old and new quality.
     pub turned: BTreeMap<Pair, Turn>,
-    /// Nodes whose wall clocks are to be set otherwise, whether they run or not; first of all, so
-    /// that who is restarted has its clock.
+    /// New wall-clock skews, for running and stopped nodes alike. Applied first, so that a
+    /// restarted node starts with its new clock.
     pub clocks: BTreeMap<String, Skew>,
-    /// Nodes that get another certificate, and whether it has expired; before kills and restarts.
+    /// Nodes whose certificate is replaced (`true`: by an expired one). Applied before kills and
+    /// restarts.
     pub certificates: BTreeMap<String, bool>,
-    /// Nodes to kill; one that is to be restarted too is started again at once.
+    /// Nodes to kill. A node that is also in `restart` is restarted immediately.
     pub kill: BTreeSet<String>,
-    /// Nodes to start again.
+    /// Nodes to restart.
     pub restart: BTreeSet<String>,
-    /// Nodes to pause; after the restarts.
+    /// Nodes to pause. Applied after the restarts.
     pub pause: BTreeSet<String>,
-    /// Nodes to continue.
+    /// Paused nodes to resume.
     pub resume: BTreeSet<String>,
-    /// Nodes whose limits change, with those before and those to be; before kills and restarts.
+    /// Old and new resource limits of the nodes whose limits change. Applied before kills and
+    /// restarts.
     pub limits: BTreeMap<String, Relimited>,
-    /// Nodes whose power is cut, and how; after their kills.
+    /// Nodes that lose power, with the kind of power cut. Applied after they are killed.
     pub cuts_of_power: BTreeMap<String, Cut>,
-    /// Nodes whose disks change, with what is wrong with them from now on but for the power; before
-    /// kills and restarts.
+    /// The new disk fault state, excluding power cuts, of each node where it changes. Applied
+    /// before kills and restarts.
     pub disks: BTreeMap<String, Trouble>,
-    /// What was wrong with the balancer and what is to be, if that differs.
+    /// The old and new fault state of the load balancer, if it changed.
     pub balancer: Option<(BalancerTrouble, BalancerTrouble)>,
-    /// Commands of the user's own to begin, as [`State::commands`] has them.
+    /// User-defined fault commands to start, in the format of [`DesiredState::commands`].
     pub begin: BTreeSet<(String, String)>,
-    /// Those to end.
+    /// User-defined fault commands to end.
     pub end: BTreeSet<(String, String)>,
-    /// Nodes to take out of the cluster's members.
+    /// Nodes to remove from the cluster's membership.
     pub remove: BTreeSet<String>,
-    /// Nodes to make members again; after the restarts, and after whatever continues or reaches
-    /// others again.
+    /// Removed nodes to add back as members. Applied after restarts, resumes and network heals.
     pub add: BTreeSet<String>,
-    /// Spare nodes to start and to make members.
+    /// Spare nodes to start and add as members.
     pub join: BTreeSet<String>,
-    /// Spare nodes to take out of the members, and to stop once they are out.
+    /// Spare nodes to remove from the membership and then stop.
     pub leave: BTreeSet<String>,
-    /// The node to hand the leadership to.
+    /// The node to transfer leadership to.
     pub transfer: Option<String>,
 }
 
 impl State {
-    /// The change that makes `self` out of `before`. A node that should be down is never paused,
-    /// and one that leaves both states at once is restarted, not continued.
+    /// Returns the transition from `before` to `self`. A node that should be down is never paused.
+    /// A node that stops being both down and paused is restarted, not resumed.
     #[must_use]
     pub fn change_from(&self, before: &State) -> Change {
         let paused = |state: &State| -> BTreeSet<String> {
@@ -89,7 +91,7 @@ impl State {
             .symmetric_difference(&before.expired)
             .map(|node| (node.clone(), self.expired.contains(node)))
             .gather();
-        // Programs read their certificates when they start.
+        // Programs read their certificates only at startup, so running nodes must restart.
         let again = |node: &&String| !self.down.contains(*node) && !before.down.contains(*node);
         let again: BTreeSet<String> = certificates.keys().filter(again).cloned().gather();
         let and_again =
@@ -126,7 +128,7 @@ impl State {
     }
 }
 
-/// What is wrong with disks beside the power.
+/// Returns the disk fault states with power cuts removed.
 fn with_power(disks: &BTreeMap<String, Trouble>) -> BTreeMap<String, Trouble> {
     disks.iter().map(|(node, trouble)| (node.clone(), trouble.with_power())).gather()
 }
@@ -141,7 +143,7 @@ impl State {
     }
 
     fn turned_from(&self, before: &State) -> BTreeMap<Pair, Turn> {
-        // What a cut hides now cannot be seen: it is part of both.
+        // A cut makes a quality change unobservable, so mark both the old and new quality as cut.
         let cut = |pair: &Pair| self.cuts.contains(&(pair.from.clone(), pair.to.clone()));
         let turn = |(pair, mut now): (Pair, Quality)| {
             let mut was = before.links.get(&pair).cloned().unwrap_or_default();

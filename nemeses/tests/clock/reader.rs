@@ -1,4 +1,4 @@
-//! A program that says what its clocks show, and the truth beside it.
+//! Runs a child program that reports its clocks, and compares the readings with the host's time.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -11,7 +11,7 @@ use squall_nemeses::clock::{Follower, Page, spawn};
 
 pub(crate) const BOUND: Duration = Duration::from_secs(10);
 
-/// The wall clock of whoever calls; of the tests, the host's.
+/// Returns the caller's wall-clock time, which in the test process is the host's true time.
 pub(crate) fn true_ns() -> i64 {
     ns_of(rustix::time::ClockId::Realtime)
 }
@@ -21,10 +21,10 @@ pub(crate) fn ns_of(clock: rustix::time::ClockId) -> i64 {
     now.tv_sec * 1_000_000_000 + now.tv_nsec
 }
 
-/// A program that answers each line with what its clocks show.
+/// A child program that responds to each input line with the readings of its clocks.
 pub(crate) struct Reader {
     pub(crate) child: Child,
-    /// Closed to end the program.
+    /// The program's standard input. Closing it makes the program exit.
     pub(crate) asks: Option<ChildStdin>,
     pub(crate) answers: BufReader<ChildStdout>,
     pub(crate) follower: Follower,
@@ -43,7 +43,7 @@ impl Reader {
         self.asks.as_mut().unwrap().write_all(b"\n").unwrap();
     }
 
-    /// What its clocks show, by name, in ns.
+    /// Returns the program's clock readings in nanoseconds, keyed by clock name.
     pub(crate) fn ask(&mut self) -> BTreeMap<String, i64> {
         self.say();
         loop {
@@ -59,11 +59,11 @@ impl Reader {
         }
     }
 
-    /// Asks, and checks that each clock named shows what the page says it should.
+    /// Reads the clocks and checks that each of `clocks` shows the time that `page` prescribes.
     pub(crate) fn check(&mut self, page: &Page, clocks: &[&str]) -> BTreeMap<String, i64> {
         let (before, readings, after) = (true_ns(), self.ask(), true_ns());
         for name in clocks {
-            // A coarse clock shows the last tick, and `time` the last second.
+            // A coarse clock is truncated to the last tick, and `time` to the last second.
             let grain_ns = match *name {
                 "time" => 1_000_000_000,
                 "coarse" => 10_000_000,
@@ -85,8 +85,8 @@ impl Reader {
         Pid::from_raw(self.child.id().cast_signed())
     }
 
-    /// Does what followed processes stand still for, until `done`. Only this thread's children are
-    /// looked at: other tests have theirs.
+    /// Handles the ptrace stops of traced processes until `done` accepts a wait status.
+    /// Waits only for this thread's children, because other tests have their own.
     pub(crate) fn follow_until(&mut self, mut done: impl FnMut(&WaitStatus) -> bool) {
         let deadline = Instant::now() + BOUND;
         loop {
@@ -104,7 +104,7 @@ impl Reader {
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        // Ended already in some tests.
+        // In some tests the child has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

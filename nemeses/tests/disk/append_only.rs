@@ -1,6 +1,5 @@
-//! Redis with its log of commands (AOF) on a disk of ours: what it acknowledged by its promise is
-//! there after every power cut, what it did not promise is lost, and its own checker takes what
-//! each cut leaves.
+//! Tests of Redis with its append-only file (AOF) on Squall's FUSE disk. After a power cut, synced
+//! writes survive, unsynced writes may be lost, and `redis-check-aof` accepts or repairs the log.
 
 use std::fs::File;
 use std::process::Command;
@@ -13,13 +12,13 @@ use crate::program::{find, output};
 use crate::redis::{Client, Redis, prepare};
 use crate::requirements::missing;
 
-/// Its log is one file for all, which grows; nothing rewrites it meanwhile.
+/// Redis options that enable the AOF and disable rewrites, so that the log is one growing file.
 const LOG: [&str; 4] = ["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"];
 const MANIFEST: &str = "appendonlydir/appendonly.aof.manifest";
 const N_SYNCED: usize = 40;
 const N_UNSYNCED: usize = 25;
 
-/// Redis on the machine's disk; a line why not where there is none.
+/// Starts Redis on the machine's disk. Reports it as missing and returns `None` if not installed.
 fn start(machine: &Machine, fsync: &str) -> Option<Redis> {
     match prepare(&machine.mount, &[&LOG[..], &["--appendfsync", fsync]].concat()) {
         Ok(prepared) => Some(prepared.start()),
@@ -30,14 +29,14 @@ fn start(machine: &Machine, fsync: &str) -> Option<Redis> {
     }
 }
 
-/// Sets so many keys more, each acknowledged; their names are their order.
+/// Sets the key `k{i}` for each `i` in `keys`, and checks that every write is acknowledged.
 fn set(client: &mut Client, keys: std::ops::Range<usize>) {
     for key in keys {
         assert_eq!(client.say(&format!("SET k{key} {}", "x".repeat(300))), "OK", "k{key}");
     }
 }
 
-/// How many keys there are, of which none is missing between others.
+/// Returns the number of keys, and checks that they are numbered from 0 without gaps.
 fn count(redis: &Redis) -> usize {
     let mut client = redis.client();
     let n = client.say("DBSIZE").parse().unwrap();
@@ -47,8 +46,8 @@ fn count(redis: &Redis) -> usize {
     n
 }
 
-/// What `redis-check-aof` says of the log, and whether it takes it. Told to, it cuts off what it
-/// cannot take.
+/// Runs `redis-check-aof` and returns whether it succeeded, and its output.
+/// With `fix`, the tool truncates the invalid tail of the log.
 fn check(machine: &Machine, fix: bool) -> (bool, String) {
     let mut command = Command::new("/bin/sh");
     let program = find("redis-check-aof", "redis-tools").unwrap();
@@ -58,8 +57,8 @@ fn check(machine: &Machine, fix: bool) -> (bool, String) {
     (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// A machine on which Redis has run before, and whose folders are durable: Redis itself never syncs
-/// the folder of `appendonlydir`.
+/// Runs Redis once and syncs the data directory. Redis itself never syncs the parent directory of
+/// `appendonlydir`.
 fn installed(machine: &Machine) -> Option<()> {
     let redis = start(machine, "always")?;
     redis.client().say("PING");
@@ -68,7 +67,7 @@ fn installed(machine: &Machine) -> Option<()> {
     Some(())
 }
 
-/// Sets keys that Redis syncs, then some that it does not, kills it and cuts the power.
+/// Writes synced and then unsynced keys, numbered from `from`, kills Redis and cuts the power.
 fn lose(machine: &mut Machine, from: usize, cut: Cut) -> Option<()> {
     let redis = start(machine, "always")?;
     let mut client = redis.client();
@@ -166,7 +165,7 @@ fn a_lying_fsync_breaks_the_promise_of_redis_and_only_while_it_lies() {
     });
 }
 
-/// What Redis answers to a write, until it is what is waited for.
+/// Repeats a write until the reply contains `expected`, and returns that reply.
 fn wait_for_answer(client: &mut Client, what: &str) -> String {
     let mut answer = String::new();
     crate::program::until(what, || {
@@ -246,8 +245,7 @@ fn a_slow_disk_makes_every_promise_of_redis_late() {
             delay_us: u64::try_from(DELAY.as_micros()).unwrap(),
             ..Trouble::default()
         });
-        // A write and a sync. The lower bound is exact; there is none above, since a machine may be
-        // busy.
+        // One write and one sync are delayed. There is no upper bound, as the host may be busy.
         assert!((0..3).all(|_| timed() >= 2 * DELAY));
         machine.disk.set_trouble(Trouble::default());
         assert!((0..20).map(|_| timed()).min().unwrap() < 2 * DELAY);

@@ -1,4 +1,4 @@
-//! A machine with one disk: a mount in a namespace of the test's own thread, and its power.
+//! A test fixture that mounts one FUSE disk in a private mount namespace and can cut its power.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -10,10 +10,10 @@ use squall_nemeses::disk::{self, Caching, Cut, Disk, Lost, Rules, Served};
 
 use crate::requirements::skip;
 
-/// Patience with a loaded machine; nothing is measured by it.
+/// Timeout that is generous enough for a loaded host. No measurement depends on it.
 pub(crate) const BOUND: Duration = Duration::from_secs(20);
 
-/// A disk that is mounted.
+/// A simulated machine with one mounted FUSE disk.
 pub(crate) struct Machine {
     pub(crate) disk: Disk,
     pub(crate) mount: PathBuf,
@@ -23,8 +23,8 @@ pub(crate) struct Machine {
     _folder: tempfile::TempDir,
 }
 
-/// Runs a test with a machine, on a thread with mounts of its own; says so in one line where that
-/// cannot be had.
+/// Runs `test` with a mounted disk, on a thread with its own mount namespace.
+/// Skips the test if FUSE or the namespace is unavailable.
 pub(crate) fn with_machine(
     rules: Rules,
     caching: Caching,
@@ -47,7 +47,7 @@ pub(crate) fn with_machine(
 #[allow(unsafe_code, reason = "rustix marks every unshare(2) unsafe, for the sake of CLONE_FILES")]
 fn own_mounts() -> Result<(), String> {
     disk::open_device().map_err(|error| error.to_string())?;
-    // SAFETY: a mount namespace of its own takes no descriptor from any thread.
+    // SAFETY: `NEWNS` does not unshare the descriptor table, so no thread loses a descriptor.
     unsafe { unshare_unsafe(UnshareFlags::NEWNS) }.map_err(|error| format!("unshare: {error}"))?;
     mount_change("/", MountPropagationFlags::REC | MountPropagationFlags::PRIVATE)
         .map_err(|error| format!("make mounts private: {error}"))
@@ -75,7 +75,7 @@ impl Machine {
         self.served.take().unwrap().join().unwrap();
     }
 
-    /// Cuts the power and gives it back. Whoever used the disk must be dead.
+    /// Cuts the power and remounts the disk. Every process that used the disk must have exited.
     pub(crate) fn cut_power(&mut self, cut: Cut) -> Lost {
         let lost = self.disk.cut_power(cut).unwrap();
         self.detach();
@@ -87,7 +87,7 @@ impl Machine {
         self.mount.join(name)
     }
 
-    /// Starts a Python program in the mount's folder.
+    /// Starts the Python source `program` with the mount point as its working directory.
     pub(crate) fn python(&self, program: &str) -> Child {
         let mut command = Command::new("python3");
         command

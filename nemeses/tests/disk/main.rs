@@ -1,4 +1,4 @@
-//! The disk as programs see it: mounted, used by real programs, its power cut, mounted again.
+//! Tests of the FUSE disk as real programs see it, across faults, power cuts and remounts.
 
 #![allow(
     clippy::unwrap_used,

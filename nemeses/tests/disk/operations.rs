@@ -1,4 +1,5 @@
-//! What a file system has to do: names, links, locks, maps, lengths, through the kernel.
+//! Tests of ordinary file system operations through the kernel: names, links, locks, mmap and
+//! sizes.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
@@ -108,8 +109,8 @@ fn locks_keep_others_out() {
         let (one, other) = (open(), open());
         flock(&one, FlockOperation::LockExclusive).unwrap();
         assert!(flock(&other, FlockOperation::NonBlockingLockExclusive).is_err());
-        // Closing the file is not enough while another test starts a program, which has a copy of it
-        // for a moment.
+        // Unlock explicitly: a child that another test is spawning may briefly hold a copy of the
+        // descriptor, so closing the file is not enough.
         flock(&one, FlockOperation::Unlock).unwrap();
         flock(&other, FlockOperation::NonBlockingLockExclusive).unwrap();
     });
@@ -132,7 +133,7 @@ fn a_deleted_file_that_is_open_goes_on() {
     });
 }
 
-/// Writes through a shared map, with or without msync, and is killed.
+/// Checks that a write through a shared mapping survives a power cut only if `with_sync` (msync).
 fn write_through_a_map(with_sync: bool, caching: Caching) {
     with_machine(Rules::PosixStrict, caching, move |machine| {
         fs::write(machine.path("m"), [1; 8_192]).unwrap();

@@ -1,5 +1,4 @@
-//! The probe against every trouble there is, in both directions: it sees what is there, and it sees
-//! that it is not there.
+//! Tests that the disk probe detects both the presence and the absence of every disk fault.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -50,7 +49,7 @@ fn troubles() -> Vec<Trouble> {
     ]
 }
 
-/// A probe through the mount of this very thread.
+/// Opens a probe that reaches the disk through the calling thread's mount namespace.
 fn probe(machine: &Machine, stamp: u64) -> Probe {
     let thread = u32::try_from(rustix::thread::gettid().as_raw_nonzero().get()).unwrap();
     Probe::open("n1", thread, &machine.mount, &machine.disk, stamp).unwrap()
@@ -80,7 +79,7 @@ fn sees_each_trouble_and_its_end_and_takes_none_for_another() {
     });
 }
 
-/// What refuses writes in each way, and nothing else.
+/// Returns the fault states that reject writes but neither lie about fsync nor add a delay.
 fn refusals() -> Vec<Trouble> {
     troubles()
         .into_iter()
@@ -192,8 +191,9 @@ fn the_bytes_that_prove_a_power_cut_can_be_left_wherever_the_trouble_says_so() {
             let left = probe(machine, stamp + 1).leave();
             let proved =
                 left.is_ok_and(|left| left.cut_power(Cut::Clean, trouble.lies()).unwrap().ok);
-            // Where reads or names alone fail, or a stray write lands in the right place by chance,
-            // they may be left; nobody relies on it.
+            // The probe's marker bytes may still get written if only reads or directory operations
+            // fail, or
+            // if a misdirected write lands correctly by chance. Nothing relies on that.
             let may_be_left = !trouble.broken.is_empty() || trouble.misdirects.is_some();
             assert!(
                 proved != trouble.hides_a_power_cut() || (proved && may_be_left),
@@ -225,7 +225,7 @@ fn a_power_cut_of_a_disk_that_lied_is_seen_as_one_that_took_synced_bytes() {
         let report = probe(machine, 2).leave().unwrap().cut_power(Cut::Clean, true).unwrap();
         assert!(report.ok && report.said.starts_with("synced bytes are lost"), "{report:?}");
         machine.cut_power(Cut::Clean);
-        // And it is no proof where the disk was said to be honest.
+        // Verification must fail if the probe is told that fsync is honest.
         let left = probe(machine, 3).leave().unwrap();
         assert!(!left.cut_power(Cut::Clean, false).unwrap().ok);
     });
@@ -249,7 +249,7 @@ fn rot_is_seen_by_readers_and_survives_power_cuts_and_nothing_durable_cannot_rot
         for synced in [&path, &machine.path("db"), &machine.mount] {
             std::fs::File::open(synced).unwrap().sync_all().unwrap();
         }
-        // What is in the kernel's cache has to be forgotten.
+        // Fill the page cache, which the bit rot must then invalidate.
         assert_eq!(std::fs::read(&path).unwrap(), written);
         let mapped_before = map(&path);
         let report = probe(machine, 2).rot(&rot).unwrap();
@@ -266,7 +266,7 @@ fn rot_is_seen_by_readers_and_survives_power_cuts_and_nothing_durable_cannot_rot
     });
 }
 
-/// Maps a file in a process of its own, and reads the mapping when it is asked.
+/// Maps `path` in a child process and returns a closure that reads the mapping.
 fn map(path: &std::path::Path) -> impl FnOnce() -> Vec<u8> {
     use std::io::{Read, Write};
     let program = "import mmap,sys\nf=open(sys.argv[1],'rb')\nm=mmap.mmap(f.fileno(),0,prot=mmap.PROT_READ)\n\
@@ -277,7 +277,7 @@ fn map(path: &std::path::Path) -> impl FnOnce() -> Vec<u8> {
         pipes.stdin(std::process::Stdio::piped()).stdout(std::process::Stdio::piped()).spawn();
     let path = path.to_owned();
     move || {
-        // Without Python a read has to do.
+        // Fall back to an ordinary read if Python is not installed.
         let Ok(mut child) = child else {
             return std::fs::read(path).unwrap();
         };

@@ -1,4 +1,5 @@
-//! Programs of our own that keep a promise by fsync, and what is left of it after a power cut.
+//! Tests that two fsync patterns, log appends and atomic renames, survive power cuts as they
+//! should.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -9,8 +10,7 @@ use crate::machine::{Machine, read, with_machine};
 
 const RECORD: usize = 100;
 
-/// Appends records and syncs after each but the last `n_unsynced`; returns how many it
-/// acknowledged.
+/// Appends `n` records, syncing after each but the last `n_unsynced`. Returns the number synced.
 fn append(machine: &Machine, n: usize, n_unsynced: usize) -> usize {
     let mut file = File::create(machine.path("log")).unwrap();
     File::open(&machine.mount).unwrap().sync_all().unwrap();
@@ -27,8 +27,7 @@ fn record(number: usize) -> [u8; RECORD] {
     [u8::try_from(number + 1).unwrap(); RECORD]
 }
 
-/// Every acknowledged record is there; what follows is, sector by sector, what was written or
-/// zeros.
+/// Checks that the first `n_acked` records are intact and each later byte is as written or zero.
 fn check_log(bytes: &[u8], n_acked: usize, context: &str) {
     assert!(
         bytes.len() >= n_acked * RECORD,
@@ -85,7 +84,7 @@ fn some_torn_cut_tears_a_record() {
     });
 }
 
-/// Replaces `config` by version `number`, leaving out what the test is about.
+/// Replaces `config` with version `number` by a rename, optionally omitting either fsync.
 fn replace(machine: &Machine, number: u8, sync_bytes: bool, sync_directory: bool) {
     let mut file = File::create(machine.path("config.new")).unwrap();
     file.write_all(&[number; 1_000]).unwrap();

@@ -1,5 +1,5 @@
-//! SQLite in its journal modes, killed in the midst of inserts, its power cut: what it promises
-//! holds, and what it does not promise is lost.
+//! Tests SQLite in each journal mode by killing it during inserts and cutting the power.
+//! Commits must survive where SQLite guarantees durability, and be lost where it does not.
 
 use std::io::{BufRead, BufReader};
 
@@ -9,7 +9,7 @@ use crate::machine::{Machine, with_machine};
 
 const ACKED: usize = 40;
 
-/// Inserts rows until it is killed, each in a transaction of its own, and tells each commit.
+/// Returns a Python script that inserts rows for ever, one per transaction, printing each commit.
 fn inserter(mode: &str, synchronous: &str) -> String {
     format!(
         "import sqlite3\nc=sqlite3.connect('db',isolation_level=None)\nc.execute('pragma journal_mode={mode}')\nc.execute('pragma synchronous={synchronous}')\n\
@@ -19,8 +19,8 @@ fn inserter(mode: &str, synchronous: &str) -> String {
 
 const COUNTER: &str = "import sqlite3\nc=sqlite3.connect('db')\ntry:\n print(c.execute('select count(*) from t').fetchone()[0],c.execute('pragma integrity_check').fetchone()[0])\nexcept sqlite3.Error as e:\n print(0,e)";
 
-/// Runs the inserter, kills it after some commits, cuts the power; the commits it told, the rows
-/// that are left, and what the check said.
+/// Runs the insert script, kills it and cuts the power. Returns the number of acknowledged commits,
+/// the number of surviving rows and the result of SQLite's integrity check.
 fn survive(
     machine: &mut Machine,
     mode: &str,
@@ -58,8 +58,9 @@ fn loses_no_commit_where_sqlite_promises_it() {
                 for cut in [Cut::Clean, Cut::Torn(1), Cut::Torn(2)] {
                     let (acked, rows, check) = survive(machine, mode, synchronous, cut);
                     assert_eq!(check, "ok", "{rules:?} {mode} {synchronous} {cut:?}");
-                    // The commit is the removal of the journal, and only `extra` syncs its
-                    // directory (sqlite.org/pragma.html#pragma_synchronous).
+                    // In `delete` mode, unlinking the journal commits, and only `extra` then syncs
+                    // the directory
+                    // (sqlite.org/pragma.html#pragma_synchronous).
                     let lost = acked.saturating_sub(rows);
                     let may_lose = usize::from(mode == "delete" && synchronous == "full");
                     assert!(

@@ -1,4 +1,4 @@
-//! What can be wrong with a disk, as a program meets it, and how it is well again.
+//! Tests of how each disk fault appears to a program, and that healing removes it.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
@@ -121,7 +121,7 @@ fn a_slow_disk_delays_every_operation_and_no_longer_when_it_is_healed() {
             delay_us: u64::try_from(DELAY.as_micros()).unwrap(),
             ..Trouble::default()
         });
-        // The lower bound is exact; there is none above, since a machine may be busy.
+        // There is no upper bound on the time, as the host may be busy.
         assert!(timed() >= 2 * DELAY);
         machine.disk.set_trouble(Trouble::default());
         assert!((0..20).map(|_| timed()).min().unwrap() < 2 * DELAY);
@@ -141,7 +141,7 @@ fn holds_the_nth_fsync_until_it_is_released_and_nothing_else() {
         std::thread::scope(|scope| {
             let synced = scope.spawn(|| file.sync_all());
             assert!(machine.disk.wait_held(BOUND));
-            // Written, and not durable; others are served meanwhile.
+            // The data is written but not yet durable, and other requests are still served.
             fs::write(machine.path("b"), b"other").unwrap();
             assert_eq!(machine.disk.durable_bytes("a".as_ref()).unwrap().unwrap(), b"one");
             assert!(!synced.is_finished());

@@ -1,5 +1,5 @@
-//! What bad links do, on every network: each part of a quality by itself, several at once, and all
-//! of them as the probes of faults see them.
+//! Tests of degraded links on every network: each field of a link quality alone, several combined,
+//! and each as the fault probes see it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,8 @@ use squall_nemeses::link::{Burst, Gate, Pair, Quality, Rate, Reorder};
 
 use super::{BOUND, FLOW, each_network, keeps_order};
 
-/// Like [`each_network`], for one quality of one link; skips nothing: a refusal is an answer.
+/// Measures `flow` under `quality` on each network and passes the result to `check`.
+/// A network that rejects the quality passes; that is not a skip.
 fn each_link(test: &str, quality: Quality, flow: Flow, check: impl Fn(&Seen)) {
     each_network(test, 2, |wired| {
         if let Some(seen) = wired.seen(&quality, flow) {
@@ -18,7 +19,8 @@ fn each_link(test: &str, quality: Quality, flow: Flow, check: impl Fn(&Seen)) {
     });
 }
 
-/// Whether a count is within five standard deviations of what `n` trials give.
+/// Returns whether `count` is within five standard deviations of the mean of Binomial(`n`,
+/// `share`).
 fn is_binomial(count: u32, n: u32, share: f64) -> bool {
     let (count, n) = (f64::from(count), f64::from(n));
     (count - n * share).abs() <= 5.0 * (n * share * (1.0 - share)).sqrt()
@@ -51,7 +53,7 @@ fn jitters_without_reordering() {
     });
 }
 
-/// A netem keeps the table of delays that it is not told anew.
+/// netem keeps its previous delay distribution table unless it is given a new one.
 #[test]
 fn jitter_after_a_reorder_on_the_same_link_is_even() {
     each_network("bad_links::jitter_after_a_reorder_on_the_same_link_is_even", 2, |wired| {
@@ -63,7 +65,7 @@ fn jitter_after_a_reorder_on_the_same_link_is_even() {
         }
         wired.apply(&[("n1", "n2", &reorder)]);
         wired.apply(&[("n1", "n2", &jitter)]);
-        // So far apart that none waits for the one before.
+        // Space the packets so widely that none queues behind its predecessor.
         let flow = Flow { n: 60, spacing: Duration::from_millis(20), ..FLOW };
         let there = Pair::new("n1", "n2");
         let seen = Meter::open(&wired.star.targets).unwrap().measure([there.clone()], flow);
@@ -81,7 +83,7 @@ fn jitter_after_a_reorder_on_the_same_link_is_even() {
 fn the_probes_miss_a_jitter_that_is_not_there() {
     each_network("bad_links::the_probes_miss_a_jitter_that_is_not_there", 2, |wired| {
         let late = Quality { delay_us: 200_000, ..Quality::default() };
-        // So much that a slow machine makes none of it.
+        // The jitter is so large that a slow host cannot produce it by accident.
         let asked = Quality { jitter_us: 100_000, ..late.clone() };
         if !wired.takes(&asked) {
             return;
@@ -94,7 +96,8 @@ fn the_probes_miss_a_jitter_that_is_not_there() {
         let report = prober.prove(&turns, &mut Prepared::default(), bound).unwrap();
         assert!(!report.ok, "{report:?}");
 
-        // A stall holds the datagrams that are under way, each for another time.
+        // Stopping this process delays each in-flight datagram by a different time, which resembles
+        // jitter.
         let stall = "sleep 0.18; kill -STOP $PPID; sleep 0.45; kill -CONT $PPID";
         let mut stall = std::process::Command::new("sh").args(["-c", stall]).spawn().unwrap();
         let report = prober.prove(&turns, &mut Prepared::default(), bound).unwrap();
@@ -103,7 +106,7 @@ fn the_probes_miss_a_jitter_that_is_not_there() {
     });
 }
 
-/// In each try, a few of the 72 links show no jitter by chance.
+/// In each attempt, a few of the 72 links show no jitter by chance.
 #[test]
 fn the_probes_see_a_jitter_on_all_links_of_nine_nodes() {
     each_network("bad_links::the_probes_see_a_jitter_on_all_links_of_nine_nodes", 9, |wired| {
@@ -223,7 +226,8 @@ fn a_bottleneck_has_its_pace() {
     each_link("bad_links::a_bottleneck_has_its_pace", quality, flow, |seen| {
         println!("measured 10 Mbit/s: {} kbit/s", seen.kbit_per_s(1500).unwrap());
         assert_eq!(seen.lost(), 0);
-        // 1500 bytes take 1.2 ms, and the first of them nothing, as the bucket was full.
+        // Each 1500-byte packet takes 1.2 ms, except the first, because the token bucket starts
+        // full.
         for arrival in &seen.arrivals {
             let took_ns = arrival.arrived_ns - seen.sent_ns[0];
             assert!(took_ns >= u64::from(arrival.number) * 1_200_000, "{arrival:?}");
@@ -266,8 +270,7 @@ fn a_change_of_one_link_leaves_what_is_on_its_way_on_the_others() {
             wired.apply(&[("n1", "n2", &slow(300_000))]);
             let mut meter = Meter::open(&wired.star.targets).unwrap();
             let flow = Flow { n: 20, spacing: Duration::from_millis(20), ..FLOW };
-            // The change comes in the middle of the flow, whose packets are all on their way when
-            // it ends.
+            // The change is concurrent with the flow, while its delayed packets are in flight.
             let seen = std::thread::scope(|scope| {
                 scope.spawn(|| {
                     wired.apply(&[("n1", "n2", &slow(300_000)), ("n3", "n2", &slow(100_000))])
@@ -313,7 +316,7 @@ fn loss_jitter_order_and_pace_at_once_are_each_what_was_asked() {
         quality,
         flow,
         move |seen| {
-            // Bursts of two widen the interval a little.
+            // Loss bursts of about two packets increase the variance, so the tolerance is wider.
             let (lost, mean) = (f64::from(seen.lost()), 2000.0 * share);
             assert!((lost - mean).abs() < 8.0 * (mean * (1.0 - share)).sqrt(), "{lost} of {mean}");
             assert!(keeps_order(seen), "{}", seen.overtaken());
@@ -322,7 +325,7 @@ fn loss_jitter_order_and_pace_at_once_are_each_what_was_asked() {
     );
 }
 
-/// A quality of each kind, as faults ask for it.
+/// Returns one link quality of each kind, with values like those that faults request.
 fn one_of_each() -> Vec<Quality> {
     let gate = Gate { first_us: 0, closed_us: 200_000, open_us: 100_000 };
     let texts = [

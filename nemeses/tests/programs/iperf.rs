@@ -1,4 +1,4 @@
-//! iperf3 from one node to another: its own figures of pace, retransmissions, loss and order.
+//! Tests link faults against iperf3's own figures for throughput, retransmissions, loss and order.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -15,11 +15,11 @@ use crate::support::program::{BOUND, Running, find, output};
 use crate::support::requirements::missing;
 use crate::support::wired::{Wired, each_network};
 
-/// Ethernet's largest packet without the headers of IP and of TCP with its time stamps, over the
-/// packet: what a program gets of a rate.
+/// Fraction of a 1500-byte packet that is payload, after the IP header and a TCP header with
+/// timestamps.
 const SHARE_OF_TCP: f64 = 1448.0 / 1500.0;
 
-/// Runs a test on each network that can have the quality, where there is an iperf3.
+/// Runs `body` with the path of iperf3 on each network that supports `quality`.
 fn each(test: &str, quality: &Quality, body: impl Fn(&Wired, &Path)) {
     each_network(test, 2, |wired| match find("iperf3", "iperf3") {
         Ok(iperf3) if wired.takes(quality) => body(wired, &iperf3),
@@ -28,7 +28,7 @@ fn each(test: &str, quality: &Quality, body: impl Fn(&Wired, &Path)) {
     });
 }
 
-/// A server at n2 for one client, that listens; and what it says from then on.
+/// Starts a one-off iperf3 server on n2 and waits until it listens. Also returns its later output.
 fn serve(wired: &Wired, iperf3: &Path) -> (Running, Receiver<String>) {
     let mut command = Command::new(iperf3);
     command.args([
@@ -47,11 +47,11 @@ fn serve(wired: &Wired, iperf3: &Path) -> (Running, Receiver<String>) {
     (server, lines)
 }
 
-/// What a program says, line by line, as it says it.
+/// Returns a channel that receives the lines of the program's stdout as they are written.
 fn lines(program: &mut Child) -> Receiver<String> {
     let lines = BufReader::new(program.stdout.take().unwrap()).lines();
     let (tell, told) = mpsc::channel();
-    // It reads on when nobody listens: a pipe that is full would stop the program.
+    // Keep reading after the receiver is dropped, because a full pipe would block the program.
     std::thread::spawn(move || lines.map_while(Result::ok).for_each(|line| drop(tell.send(line))));
     told
 }
@@ -62,7 +62,7 @@ fn client(wired: &Wired, iperf3: &Path, options: &[&str]) -> Command {
     command
 }
 
-/// What a client at n1 tells at its end.
+/// Runs an iperf3 client on n1 against a server on n2 and returns its JSON report.
 fn measure(wired: &Wired, iperf3: &Path, options: &[&str]) -> Value {
     let (_server, _lines) = serve(wired, iperf3);
     let mut command = client(wired, iperf3, options);
@@ -103,7 +103,7 @@ fn a_rate_is_the_pace_that_iperf3_measures() {
             "measured 20 Mbit/s by iperf3: {limited:.2} Mbit/s of payload, at most {:.2}",
             20.0 * SHARE_OF_TCP
         );
-        // A loaded machine may not use all of it; more than it, and a full bucket, there never is.
+        // A loaded host may stay below the rate, but can exceed it only by one token bucket.
         assert!((10.0..=20.0 * SHARE_OF_TCP * 1.01).contains(&limited), "{limited} Mbit/s");
         well(wired);
         assert!(pace("20M") > 40.0, "after the heal");
@@ -121,12 +121,12 @@ fn lost_and_damaged_packets_are_sent_again() {
                 ["/end/sum_sent/retransmits", "/end/sum_received/bytes"]
                     .map(|path| number(&told, path))
             };
-            // On a busy machine a well link has its retransmissions, too, but not each time.
+            // On a busy host even a healthy link has retransmissions, but not in every run.
             let calmest = || (0..3).map(|_| run()[0]).fold(f64::INFINITY, f64::min);
             let before = calmest();
             bad(wired, &quality);
             let [again, bytes] = run();
-            // Whatever arrived took so many packets, and each that is lost is sent again at least
+            // Estimate the lost packets from the bytes received. Each is retransmitted at least
             // once.
             let lost = bytes / 1448.0 * 0.03;
             println!(
@@ -146,15 +146,14 @@ fn lost_and_damaged_packets_are_sent_again() {
     }
 }
 
-/// Datagrams at a pace that any machine keeps.
+/// iperf3 options for a UDP flow that is slow enough for any host.
 const DATAGRAMS: [&str; 8] = ["-u", "-b", "8M", "-l", "1000", "-t", "1", "--get-server-output"];
 
-/// Datagrams that got lost and those sent, of a run on whose link `turn` does something when it has
-/// begun: the first datagram of all must arrive, since iperf3 sends it only once and waits for the
-/// answer.
+/// Returns the datagrams lost and sent in a UDP run. `change_link` is called only after the run has
+/// started, because iperf3 sends its first datagram once and waits for the response.
 ///
-/// A run is made again if iperf3 did not keep its pace of 100 datagrams an interval. After a stall it
-/// sends all that it owes at once, and queues overflow.
+/// The run is repeated if iperf3 did not keep its rate of 100 datagrams per interval. After a stall
+/// it sends its whole backlog at once, which overflows queues.
 fn lost(wired: &Wired, iperf3: &Path, turn: impl Fn()) -> (u32, u32) {
     let is_steady = |told: &[(u32, u32)]| {
         told.iter().map(|one| one.1).sum::<u32>() > 300 && told.iter().all(|one| one.1 < 200)
@@ -170,7 +169,7 @@ fn lost(wired: &Wired, iperf3: &Path, turn: impl Fn()) -> (u32, u32) {
     told.iter().fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
 }
 
-/// The same for each interval of one run.
+/// Returns the datagrams lost and sent in each reporting interval of one UDP run.
 fn intervals(wired: &Wired, iperf3: &Path, turn: impl Fn()) -> Vec<(u32, u32)> {
     let (_server, lines) = serve(wired, iperf3);
     let mut command = client(wired, iperf3, &DATAGRAMS);
@@ -180,14 +179,13 @@ fn intervals(wired: &Wired, iperf3: &Path, turn: impl Fn()) -> Vec<(u32, u32)> {
         std::iter::from_fn(|| lines.recv_timeout(BOUND).ok()).filter_map(|line| lost_of(&line));
     intervals.next().unwrap();
     turn();
-    // What was told already, what is being told and what had begun before are not all of them under
-    // the fault; the last line is the sum.
+    // Skip the intervals that may have begun before the link changed. The last line is the total.
     let mut told: Vec<(u32, u32)> = intervals.skip(4).collect();
     told.pop();
     told
 }
 
-/// The datagrams lost and sent of which a line tells, as `12/100`.
+/// Parses the counts of lost and sent datagrams, such as `12/100`, from a line of iperf3 output.
 fn lost_of(line: &str) -> Option<(u32, u32)> {
     line.split_whitespace().find_map(|word| {
         let (lost, sent) = word.split_once('/')?;
@@ -220,7 +218,7 @@ fn datagrams_that_others_overtake_are_out_of_order_to_iperf3() {
         "iperf::datagrams_that_others_overtake_are_out_of_order_to_iperf3",
         &quality,
         |wired, iperf3| {
-            // Only the server counts them, and tells in words.
+            // Only the server counts out-of-order datagrams, and it reports them as text.
             let late = || {
                 let told = measure(wired, iperf3, &DATAGRAMS);
                 let words = told["server_output_text"].as_str().unwrap_or_else(|| panic!("{told}"));
@@ -241,7 +239,7 @@ fn datagrams_that_others_overtake_are_out_of_order_to_iperf3() {
     );
 }
 
-/// The bytes that a line of an interval tells, if it is one.
+/// Parses the amount transferred from an interval line of iperf3. Returns `None` for other lines.
 fn bytes_of(line: &str) -> Option<f64> {
     let words: Vec<&str> = line.split_whitespace().collect();
     let at = words.iter().position(|word| *word == "sec")?;
@@ -257,7 +255,7 @@ fn a_stream_stands_still_in_a_cut_and_goes_on_after_the_heal() {
         &cut,
         |wired, iperf3| {
             let _server = serve(wired, iperf3);
-            // It ends when it is told to.
+            // The client runs until it is interrupted below.
             let mut command = client(wired, iperf3, &["-t", "600", "-i", "0.1", "--forceflush"]);
             command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
             let mut client = Running(wired.star.at("n1", || command.spawn().unwrap()));
@@ -281,7 +279,7 @@ fn a_stream_stands_still_in_a_cut_and_goes_on_after_the_heal() {
                 well(wired);
                 wait_for("it moves after the heal", |bytes| bytes > 0.0);
             }
-            // The connection of before is the one that goes on.
+            // The client is still running, so the original connection survived the cuts.
             assert!(client.0.try_wait().unwrap().is_none());
             kill(Pid::from_raw(client.0.id().cast_signed()), Signal::SIGINT).unwrap();
         },

@@ -1,4 +1,5 @@
-//! ping (iputils) from one node to another: the way there is bad, the way back is well.
+//! Tests link faults with ping (iputils). The requests cross a degraded link, the replies a healthy
+//! one.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
@@ -12,7 +13,7 @@ use crate::support::requirements::missing;
 use crate::support::wired::{Wired, each_network};
 use crate::{is_binomial, said};
 
-/// Enough of them for chance to show; at one every 2 ms, the shortest that ping takes of anybody.
+/// Enough pings to measure a probability. They are 2 ms apart, ping's unprivileged minimum.
 const MANY: u32 = 300;
 const FEW: u32 = 20;
 
@@ -20,29 +21,29 @@ const FEW: u32 = 20;
 /// trips for its last answers, and a busy machine delivers them later than that.
 #[derive(Clone, Copy)]
 enum Until {
-    /// Each of them is answered, and a later one too.
+    /// Each of the `n` pings is answered, and a later one too.
     AllAnswered,
-    /// A later one is answered. On a link that keeps the order, the unanswered ones are then lost.
+    /// A later ping is answered. On a link that keeps the order, the unanswered ones are then lost.
     LaterAnswered,
-    /// They are sent, and a second has passed without an answer.
+    /// The `n` pings are sent, and a second has passed without a reply.
     Silence,
 }
 
-/// What ping printed about its first `sent` requests.
+/// Parsed output of ping for its first `sent` requests.
 #[derive(Debug)]
 struct Pinged {
     sent: u32,
     received: u32,
     duplicates: u32,
-    /// Numbers of the answers, in the order in which they came; those that came twice as well.
+    /// Sequence numbers of the replies in order of arrival, including duplicates.
     order: Vec<u32>,
-    /// Times there and back, in ms.
+    /// Round-trip times of the replies, in order of arrival.
     times_ms: Vec<f64>,
     text: String,
 }
 
 impl Pinged {
-    /// Every answer came, once and in order.
+    /// Returns whether every reply arrived exactly once and in order.
     fn is_whole(&self) -> bool {
         self.order.iter().copied().eq(1..=self.sent)
     }
@@ -64,7 +65,7 @@ fn ping(wired: &Wired, n: u32, options: &[&str], until: Until) -> Pinged {
         assert!(text.contains(&format!("{n} packets transmitted")), "{text}");
         return parse(text, n);
     }
-    // ping ends by itself if the event never comes.
+    // The deadline makes ping exit if the stop condition is never met.
     command.args(["-w", &BOUND.as_secs().to_string()]).env("LC_ALL", "C");
     let (output, writer) = std::io::pipe().unwrap();
     command.stdout(writer.try_clone().unwrap()).stderr(writer);
@@ -82,7 +83,7 @@ fn ping(wired: &Wired, n: u32, options: &[&str], until: Until) -> Pinged {
     panic!("answers are missing after {BOUND:?}: {text}");
 }
 
-/// The number and the round-trip time in ms, if the line reports an answer.
+/// Parses the sequence number and the round-trip time in ms, if `line` reports a reply.
 fn answer(line: &str) -> Option<(u32, f64)> {
     let after = |mark: &str| line.split_once(mark).unwrap().1.split(' ').next().unwrap();
     let parse = || (after("icmp_seq=").parse().unwrap(), after("time=").parse().unwrap());
@@ -97,8 +98,8 @@ fn parse(text: String, sent: u32) -> Pinged {
     Pinged { sent, received, duplicates, order, times_ms, text }
 }
 
-/// What ping reports before, under and after a quality of the way there, on each network that can
-/// have it.
+/// Pings n2 from n1 before, during and after `quality` applies, on each network that supports it.
+/// `check_effect` receives the report from during the fault.
 fn check(
     test: &str,
     quality: &Quality,
@@ -241,7 +242,7 @@ fn a_forged_answer_is_wrong_data_to_ping() {
         (FEW, AllAnswered),
         &large,
         |pinged| {
-            // A bit may be turned in the 16 bytes of a ping's own time, which it does not compare.
+            // The flipped bit may fall in ping's 16-byte timestamp, which ping does not compare.
             let wrong = pinged.text.matches("wrong data byte").count();
             assert!(wrong >= 15 && pinged.lost() == 0, "{}", pinged.text);
         },
@@ -264,7 +265,7 @@ fn a_cut_of_either_way_takes_every_answer() {
             assert!(pinged.received == 0 && !pinged.text.contains("nreachable"), "{}", pinged.text);
             wired.apply(&[]);
         }
-        // From another node the pinged one is reached all the while.
+        // Cuts of the links from n3 do not affect pings from n1 to n2.
         wired.apply(&[("n3", "n2", &cut), ("n3", "n1", &cut)]);
         assert!(ping(wired, FEW, &[], AllAnswered).is_whole());
     });
@@ -275,7 +276,7 @@ fn a_cut_of_either_way_takes_every_answer() {
 fn a_black_hole_swallows_large_pings_in_silence() {
     let quality = Quality { mtu: Some(1200), ..Quality::default() };
     const NAME: &str = "ping::a_black_hole_swallows_large_pings_in_silence";
-    // 28 bytes are headers. The last one goes in two fragments, of which the first is too large.
+    // The headers add 28 bytes. The last ping is sent in two fragments, and the first is too large.
     for (options, passes) in [
         (&["-M", "do", "-s", "1172"][..], true),
         (&["-M", "do", "-s", "1173"], false),

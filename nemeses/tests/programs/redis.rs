@@ -1,4 +1,4 @@
-//! Redis at a node: its connections, its processes, its descriptors and its clock.
+//! Tests Redis under connection resets, pauses, kills, descriptor limits and clock skew.
 
 use std::io::{BufRead, BufReader, Read};
 use std::net::Ipv4Addr;
@@ -17,7 +17,7 @@ use crate::support::redis::{Prepared, Redis, prepare};
 use crate::support::requirements::missing;
 use crate::support::wired::{Wired, each_network};
 
-/// A server at n2 that others reach; or a line why not.
+/// Starts Redis on n2, listening on TCP. Reports it as missing and returns `None` if not installed.
 fn at_n2(test: &str, wired: &Wired, data: &tempfile::TempDir) -> Option<Redis> {
     let address = wired.star.address("n2").to_string();
     match prepare(data.path(), &["--port", "6379", "--bind", &address, "--protected-mode", "no"]) {
@@ -31,14 +31,14 @@ fn at_n2(test: &str, wired: &Wired, data: &tempfile::TempDir) -> Option<Redis> {
     }
 }
 
-/// redis-cli at n1 that asks the server at n2.
+/// Returns a `redis-cli` command that sends `args` to the server at `address`.
 fn cli(address: Ipv4Addr, words: &[&str]) -> Command {
     let mut command = Command::new(find("redis-cli", "redis-tools").unwrap());
     command.args(["-h", &address.to_string(), "-p", "6379"]).args(words);
     command
 }
 
-/// redis-cli at n1, when it has said `word`.
+/// Starts `redis-cli` on n1 and waits until it prints `expected`.
 fn start_cli(wired: &Wired, words: &[&str], word: &str) -> Running {
     let mut command = cli(wired.star.address("n2"), words);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -46,7 +46,7 @@ fn start_cli(wired: &Wired, words: &[&str], word: &str) -> Running {
     let mut lines = BufReader::new(client.0.stdout.take().unwrap()).lines();
     let found = lines.by_ref().map_while(Result::ok).any(|line| line.contains(word));
     assert!(found, "redis-cli ended and never said `{word}`");
-    // It must not fill up a pipe that nobody reads.
+    // Keep draining stdout, so that `redis-cli` does not block on a full pipe.
     std::thread::spawn(move || lines.for_each(drop));
     client
 }
@@ -72,7 +72,7 @@ fn redis_and_redis_cli_see_a_reset_of_their_connections_and_new_ones_live() {
         let mut error = String::new();
         asking.0.stderr.take().unwrap().read_to_string(&mut error).unwrap();
         assert!(error.contains("Connection reset by peer"), "{error}");
-        // The kernel's network resets whoever speaks.
+        // The kernel network resets a connection only when it carries a packet, so keep publishing.
         until("the server to lose its listener", || client.say("PUBLISH news after") == "0");
         let ping = || wired.star.at("n1", || said(&mut cli(wired.star.address("n2"), &["PING"])));
         assert_eq!(ping(), "PONG\n", "a reset is over at once");
@@ -103,7 +103,7 @@ fn redis_cli_is_refused_by_a_link_that_refuses_and_by_no_other() {
     });
 }
 
-/// Redis below an init of its own, as a node is.
+/// Redis running under an init process in its own PID namespace, as on a real node.
 struct Node {
     redis: Redis,
 }
@@ -116,7 +116,8 @@ impl Node {
                 .arg(command.get_program())
                 .args(command.get_args());
             let start = || {
-                // Of this thread's children alone, which is why it is a thread of its own.
+                // `CLONE_NEWPID` affects all later children of the calling thread, so use a
+                // separate thread.
                 unshare(CloneFlags::CLONE_NEWPID).unwrap();
                 init.stdin(Stdio::null()).stdout(Stdio::null()).spawn().unwrap()
             };
@@ -156,7 +157,7 @@ fn a_paused_redis_takes_a_request_and_answers_when_it_is_continued() {
                 "a paused server answers nobody"
             );
             assert!(resume(node.init(), BOUND).unwrap().ok);
-            // What was asked meanwhile is done, though who asked had given up.
+            // The request sent during the pause is executed, although its client has timed out.
             until("the request of the pause", || client.say("GET a") == "during");
             assert!(processes_of(node.init()).unwrap().len() == 1);
         },
@@ -196,7 +197,7 @@ fn a_redis_without_descriptors_takes_no_connection_until_it_has_some_again() {
         |node| {
             let mut old = node.redis.client();
             assert_eq!(node.redis.client().say("PING"), "PONG");
-            // It may not have seen yet that the last connection has ended.
+            // Redis may not have noticed yet that the last connection has closed.
             until("the others to be gone", || {
                 old.say("CLIENT LIST TYPE normal").lines().count() == 1
             });
@@ -207,7 +208,8 @@ fn a_redis_without_descriptors_takes_no_connection_until_it_has_some_again() {
             assert!(refused.ask(&["PING"]).is_err());
             assert_eq!(old.say("PING"), "PONG", "what is open stays open");
             assert!(descriptors.limit(node.init(), None).unwrap().ok);
-            // It was in the queue all the while, and its question with it.
+            // The connection waited in the accept queue with its `PING`, so the first reply is
+            // `PONG`.
             refused.0.get_ref().set_read_timeout(Some(BOUND)).unwrap();
             assert_eq!(refused.ask(&["ECHO", "later"]).unwrap(), "PONG");
             assert_eq!(node.redis.client().say("PING"), "PONG");

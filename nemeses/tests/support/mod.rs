@@ -1,8 +1,9 @@
-//! For tests that need the kernel: namespaces of their own, and a star of nodes in them.
+//! Support for tests that need the kernel: private namespaces, and a star network of nodes in them.
 //!
-//! `unshare(CLONE_NEWUSER)` wants a process with one thread, and a test runs in one of many. So a
-//! test starts its own binary again, for itself alone, with the namespaces made between fork and
-//! exec. Works for root and for ordinary users.
+//! `unshare(CLONE_NEWUSER)` requires a single-threaded process, but the test runner has many
+//! threads.
+//! A test therefore re-executes its binary for that test alone, and creates the namespaces between
+//! fork and exec. This works for root and for unprivileged users.
 
 #![allow(dead_code, reason = "every test binary uses a part of this")]
 #![allow(
@@ -64,8 +65,8 @@ pub(crate) fn inside(test: &str, body: impl FnOnce()) {
     }
 }
 
-/// The process that started the test: what `body` leaves for it outside the namespaces can bear its
-/// number.
+/// Returns the PID of the original test process, both inside and outside the namespaces.
+/// Tests use it to name files that the two processes share.
 pub(crate) fn outer_pid(test: &str) -> u32 {
     if std::env::var_os(MARK).is_some_and(|inside| inside == test) {
         std::os::unix::process::parent_id()
@@ -74,8 +75,7 @@ pub(crate) fn outer_pid(test: &str) -> u32 {
     }
 }
 
-/// Makes a command start in fresh user, network and mount namespaces, as root of them, with its own
-/// /run.
+/// Makes `command` start as root of new user, network and mount namespaces, with a private `/run`.
 #[allow(
     unsafe_code,
     reason = "pre_exec: the namespaces must be made by a process that has one thread"
@@ -107,8 +107,8 @@ pub(crate) fn in_namespaces(command: &mut Command) -> &mut Command {
     unsafe { command.pre_exec(enter) }
 }
 
-/// A routed star: one router, and nodes `n1`, `n2` … at 10.9.0.1, 10.9.0.2 …. Where a switch is the
-/// network the router has no links.
+/// A star network of one router and the nodes `n1`, `n2`, … at 10.9.0.1, 10.9.0.2, ….
+/// If a user-space switch connects the nodes, the router has no links.
 pub(crate) struct Star {
     pub(crate) router: OwnedFd,
     pub(crate) targets: Vec<Target>,
@@ -117,7 +117,7 @@ pub(crate) struct Star {
 const GATEWAY: Ipv4Addr = Ipv4Addr::new(10, 9, 0, 254);
 
 impl Star {
-    /// The same nodes, and `clients`, without any link; and a switch between them.
+    /// Creates `n` nodes and `clients`, connected by a user-space switch instead of the router.
     pub(crate) fn switched(n: u8, seed: u64) -> squall_nemeses::Result<(Star, Switch)> {
         fs::create_dir_all("/run/netns").unwrap();
         let router = netns::new_namespace().unwrap();
@@ -146,7 +146,8 @@ impl Star {
         Star::routed(n, false)
     }
 
-    /// The same, and `clients` behind the last of them.
+    /// Creates a routed star of `n` nodes and `clients`, which gets the address after the last
+    /// node.
     pub(crate) fn with_clients(n: u8) -> Star {
         Star::routed(n, true)
     }
@@ -173,9 +174,10 @@ impl Star {
         star
     }
 
-    /// Waits until a datagram passes from each node to the next one. A new link passes nothing
-    /// until the kernel has looked at it, which it does once a second for all links of the machine
-    /// (linux/net/core/link_watch.c); until then packets are dropped where nobody counts them.
+    /// Waits until a datagram passes from each node to the next. A new link carries nothing until
+    /// the
+    /// kernel's link watch has processed it, which happens once a second for the whole host
+    /// (linux/net/core/link_watch.c). Until then, packets are dropped without being counted.
     fn await_links(&self) {
         let bind =
             |target: &Target| self.at(&target.id, || UdpSocket::bind((target.address, 0)).unwrap());
@@ -203,18 +205,18 @@ impl Star {
         self.targets.iter().find(|target| target.id == id).unwrap().address
     }
 
-    /// Runs something inside a node's namespace.
+    /// Runs `work` in the network namespace of node `id`.
     pub(crate) fn at<R: Send>(&self, id: &str, work: impl FnOnce() -> R + Send) -> R {
         let target = self.targets.iter().find(|target| target.id == id).unwrap();
         netns::in_namespace(netns::open(&target.namespace).unwrap(), work).unwrap()
     }
 }
 
-/// Takes the names away, so that the next star of the same test can use them.
+/// Unmounts the namespace names, so that the next star in the same test can reuse them.
 impl Drop for Star {
     fn drop(&mut self) {
         for name in fs::read_dir("/run/netns").into_iter().flatten().flatten() {
-            // A name that stays makes the next star fail loudly.
+            // Errors can be ignored: a name that stays mounted makes the next star fail loudly.
             let _ = umount2(&name.path(), MntFlags::MNT_DETACH);
         }
     }

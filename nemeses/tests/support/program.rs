@@ -1,32 +1,31 @@
-//! Programs not written here: where they are, how long they may take, what they said.
+//! Helpers to find external programs and run them with a timeout.
 
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-/// Patience with a loaded machine.
+/// Timeout that is generous enough for a loaded host.
 pub(crate) const BOUND: Duration = Duration::from_secs(30);
 
-/// Where a program is, or that it is not installed, with the Debian package that has it.
+/// Returns the path of the program `name`, or an error that names the Debian `package` to install.
 pub(crate) fn find(name: &str, package: &str) -> Result<PathBuf, String> {
     let folders = squall_nemeses::program_folders();
     let found = folders.iter().map(|folder| folder.join(name)).find(|path| path.is_file());
     found.ok_or_else(|| format!("there is no `{name}`; install the package `{package}`"))
 }
 
-/// A program that ends with whoever holds it.
+/// A child process that is killed and reaped on drop.
 pub(crate) struct Running(pub(crate) Child);
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // It may be dead already.
+        // The child may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// What a program said until it ended by itself. It is killed, and the test fails, if it does not
-/// end in time.
+/// Runs `command` to completion and returns its output. Kills it and panics on timeout.
 pub(crate) fn output(command: &mut Command) -> Output {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).env("LC_ALL", "C");
     let child = command.spawn().unwrap_or_else(|error| panic!("start {command:?}: {error}"));
@@ -43,7 +42,7 @@ pub(crate) fn output(command: &mut Command) -> Output {
     })
 }
 
-/// Waits until something is so.
+/// Polls `condition` until it holds. Panics on timeout, with `description` in the message.
 pub(crate) fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     let deadline = Instant::now() + BOUND;
     while !is_so() {

@@ -1,5 +1,4 @@
-//! Redis, and a client that speaks to it through its socket in the file system, whatever its
-//! network is like.
+//! A Redis server for tests, and a client that uses its Unix socket to bypass network faults.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
@@ -8,23 +7,24 @@ use std::process::{Child, Command, Stdio};
 
 use super::program::{BOUND, Running, find, until};
 
-/// A server that answers; its socket and its log are in a folder of its own.
+/// A running Redis server, whose socket and log are in a temporary directory.
 pub(crate) struct Redis {
     pub(crate) server: Running,
     home: tempfile::TempDir,
 }
 
-/// A server that was told what to do and is to be started.
+/// A configured Redis server that has not been started yet.
 pub(crate) struct Prepared {
     pub(crate) command: Command,
     home: tempfile::TempDir,
 }
 
-/// Redis on a data folder, with its own words for options; or why there is none.
+/// Configures Redis with the data directory `data` and extra `options`. Fails if it is not
+/// installed.
 pub(crate) fn prepare(data: &Path, options: &[&str]) -> Result<Prepared, String> {
     let home = tempfile::tempdir().unwrap();
     let mut command = Command::new(find("redis-server", "redis-server")?);
-    // What is not asked for is off: no dumps beside the log, no network.
+    // Disable RDB snapshots and TCP unless `options` enables them.
     command.args(["--save", "", "--port", "0", "--daemonize", "no", "--dir"]).arg(data);
     command.arg("--unixsocket").arg(home.path().join("socket")).args(options);
     command.arg("--logfile").arg(home.path().join("log"));
@@ -33,12 +33,12 @@ pub(crate) fn prepare(data: &Path, options: &[&str]) -> Result<Prepared, String>
 }
 
 impl Prepared {
-    /// Starts it, and waits until it answers.
+    /// Starts the server and waits until it responds to `PING`.
     pub(crate) fn start(self) -> Redis {
         self.start_by(|command| command.spawn().unwrap())
     }
 
-    /// The same, with the caller's own way to start a command.
+    /// Starts the server by calling `spawn`, and waits until it responds to `PING`.
     pub(crate) fn start_by(mut self, spawn: impl FnOnce(&mut Command) -> Child) -> Redis {
         let server = Running(spawn(&mut self.command));
         let mut redis = Redis { server, home: self.home };
@@ -54,42 +54,43 @@ impl Prepared {
 }
 
 impl Redis {
-    /// A new connection.
+    /// Opens a new connection, and panics if that fails.
     pub(crate) fn client(&self) -> Client {
         self.try_client().unwrap()
     }
 
-    /// The same, of one that may be gone.
+    /// Opens a new connection. Fails if the server has exited.
     pub(crate) fn try_client(&self) -> io::Result<Client> {
         let stream = UnixStream::connect(self.home.path().join("socket"))?;
         stream.set_read_timeout(Some(BOUND))?;
         Ok(Client(BufReader::new(stream)))
     }
 
-    /// What it told about itself.
+    /// Returns the contents of the server's log file.
     pub(crate) fn log(&self) -> String {
         std::fs::read_to_string(self.home.path().join("log")).unwrap()
     }
 
-    /// Kills it, as a power failure would.
+    /// Kills the server with SIGKILL, as abruptly as a power failure would.
     pub(crate) fn kill(mut self) {
         self.server.0.kill().unwrap();
         self.server.0.wait().unwrap();
     }
 
-    /// Waits until it has ended by itself, and gives back its log.
+    /// Waits until the server exits by itself, and returns its log.
     pub(crate) fn ended(mut self) -> String {
         until("Redis to end", || self.server.0.try_wait().unwrap().is_some());
         self.log()
     }
 }
 
-/// One connection, by the protocol RESP 2 (redis.io/docs/reference/protocol-spec).
+/// A connection to Redis that speaks RESP 2 (redis.io/docs/reference/protocol-spec).
 pub(crate) struct Client(pub(crate) BufReader<UnixStream>);
 
 impl Client {
-    /// Asks, and gives back the answer in words: errors with their `-`, nothing as `(nil)`, the
-    /// parts of an array with spaces between.
+    /// Sends the command `args` and returns the reply as text. Errors keep their `-`, null is
+    /// `(nil)`,
+    /// and array elements are joined by spaces.
     pub(crate) fn ask(&mut self, words: &[&str]) -> io::Result<String> {
         let mut request = format!("*{}\r\n", words.len());
         for word in words {
@@ -99,7 +100,7 @@ impl Client {
         self.answer()
     }
 
-    /// The same, where an answer must come.
+    /// Sends the space-separated command `line` and returns the reply. Panics on an I/O error.
     pub(crate) fn say(&mut self, line: &str) -> String {
         let words: Vec<&str> = line.split(' ').collect();
         self.ask(&words).unwrap_or_else(|error| panic!("{line}: {error}"))

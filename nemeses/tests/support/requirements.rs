@@ -1,4 +1,4 @@
-//! What happens if the machine lacks something that a test needs.
+//! Skips or fails a test when the host lacks a kernel feature or a program that the test needs.
 
 use std::io::Write;
 
@@ -11,8 +11,8 @@ pub(crate) fn skip(test: &str, reason: &str) {
     report_skip(test, reason);
 }
 
-/// Fails an ignored test whose program is missing, unless `.ci/install` found that the distribution
-/// does not have the package that `reason` names.
+/// Fails an ignored test whose program is missing, or skips it if `.ci/install` found that the
+/// distribution lacks the package named in `reason`.
 pub(crate) fn missing(test: &str, reason: &str) {
     let not_packaged = std::env::var("SQUALL_NOT_PACKAGED").unwrap_or_default();
     let is_excused = not_packaged.split_whitespace().any(|package| reason.contains(package));

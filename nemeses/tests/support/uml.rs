@@ -1,8 +1,9 @@
-//! Another kernel: User Mode Linux (Debian package `user-mode-linux`), an ordinary process with the
-//! host's own files, read-only, as its root.
+//! Runs tests in User Mode Linux (Debian package `user-mode-linux`), a kernel that is an ordinary
+//! process and uses the host's file system, read-only, as its root.
 //!
-//! It needs no root, no KVM and no image. A test boots it with its own binary as init; the kernel
-//! hands what follows `--` to init as arguments, and `NAME=value` as environment.
+//! It needs no root, no KVM and no disk image. A test boots it with its own binary as init. The
+//! kernel
+//! passes everything after `--` to init as arguments, and `NAME=value` as environment variables.
 
 use std::fs::{self, File};
 use std::io::Read;
@@ -17,25 +18,25 @@ use nix::mount::{MsFlags, mount};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
-/// Says to init that it is one.
+/// Environment variable that tells the test binary that it runs as init.
 const INIT: &str = "SQUALL_UML_INIT";
-/// A boot takes two seconds and the suite half a minute; a loaded machine may need many times that.
+/// A boot takes two seconds and the suite half a minute; a loaded host may need many times that.
 const LIMIT: Duration = Duration::from_secs(300);
 const MODULES: &str = "/usr/lib/uml/modules";
 
-/// Whether this process is the init of such a kernel.
+/// Returns whether this process is the init of a User Mode Linux kernel.
 pub(crate) fn is_init() -> bool {
     std::env::var_os(INIT).is_some()
 }
 
-/// Where the kernel is, if it is installed.
+/// Returns the path of `linux.uml`, if it is installed.
 pub(crate) fn kernel() -> Option<PathBuf> {
     let found = squall_nemeses::program_folders();
     found.iter().map(|folder| folder.join("linux.uml")).find(|path| path.is_file())
 }
 
-/// Boots `kernel` with this binary as init, which is to run `test`, and returns what was written to
-/// the console until it was switched off.
+/// Boots `kernel` with this binary as init to run `test`. Returns the console output up to
+/// power-off.
 pub(crate) fn boot(kernel: &Path, test: &str) -> String {
     let folder = tempfile::tempdir().unwrap();
     let init = std::env::current_exe().unwrap();
@@ -46,7 +47,7 @@ pub(crate) fn boot(kernel: &Path, test: &str) -> String {
         .arg(format!("init={}", init.display()))
         .arg(format!("{INIT}=1"))
         .args(["--", "--ignored", "--exact", test, "--nocapture", "--test-threads=1"])
-        // Its memory is a file there; elsewhere that would be a disk's.
+        // The guest's memory is a file in `TMPDIR`, which should not be on a disk.
         .env("TMPDIR", "/dev/shm")
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
@@ -55,7 +56,7 @@ pub(crate) fn boot(kernel: &Path, test: &str) -> String {
         .spawn()
         .unwrap();
     let text = console(&mut child);
-    // Of its helpers those that it left.
+    // Kill any helper processes that the kernel left behind.
     let _ = killpg(Pid::from_raw(child.id().cast_signed()), Signal::SIGKILL);
     child.wait().unwrap();
     text.unwrap_or_else(|| panic!("the other kernel was not done within {LIMIT:?}"))
@@ -67,13 +68,13 @@ fn console(child: &mut Child) -> Option<String> {
     std::thread::spawn(move || {
         let mut bytes = Vec::new();
         stdout.read_to_end(&mut bytes).unwrap();
-        // Nobody waits any more for what comes too late.
+        // The receiver is gone if the timeout has expired.
         let _ = done.send(String::from_utf8_lossy(&bytes).into_owned());
     });
     wait.recv_timeout(LIMIT).ok()
 }
 
-/// What init does before anything else.
+/// Mounts `/proc`, `/sys`, `/run` and `/tmp`, and loads `modules`. Init must call this first.
 pub(crate) fn set_up(modules: &[&str]) {
     for (kind, place) in
         [("proc", "/proc"), ("sysfs", "/sys"), ("tmpfs", "/run"), ("tmpfs", "/tmp")]
@@ -90,7 +91,8 @@ pub(crate) fn set_up(modules: &[&str]) {
             .lines()
             .find(|line| line.split(':').next().is_some_and(|path| path.ends_with(&file)))
             .unwrap_or_else(|| panic!("this kernel has no module {module}"));
-        // First what it needs, of which the last is needed by the others.
+        // Load the dependencies first, in reverse order, since earlier entries depend on later
+        // ones.
         let (path, others) = line.split_once(':').unwrap();
         for path in others.split_whitespace().rev().chain([path]) {
             load(&folder.join(path));
@@ -101,8 +103,8 @@ pub(crate) fn set_up(modules: &[&str]) {
 #[allow(unsafe_code, reason = "finit_module has no safe wrapper among the features that are built")]
 fn load(module: &Path) {
     let file = File::open(module).unwrap();
-    // SAFETY: the descriptor is open for the length of the call, and the parameters are an empty
-    // text that ends in NUL.
+    // SAFETY: the descriptor stays open during the call, and the module parameters are an empty
+    // NUL-terminated string.
     let outcome =
         unsafe { libc::syscall(libc::SYS_finit_module, file.as_raw_fd(), c"".as_ptr(), 0) };
     let error = std::io::Error::last_os_error();
@@ -113,7 +115,7 @@ fn load(module: &Path) {
     );
 }
 
-/// Ends this kernel (`o` of linux/Documentation/admin-guide/sysrq.rst).
+/// Powers off the kernel (`o` in linux/Documentation/admin-guide/sysrq.rst).
 pub(crate) fn switch_off() -> ! {
     fs::write("/proc/sysrq-trigger", "o").unwrap();
     loop {

@@ -1,4 +1,4 @@
-//! Nodes on a network whose links can be made bad: the kernel's, and the switch.
+//! Test clusters whose links can be degraded, on the kernel network or the user-space switch.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,13 +13,13 @@ use super::{Star, inside, skip};
 
 const SEED: u64 = 7;
 
-/// A network of nodes and its parts.
+/// A star of nodes and the network implementation that controls their links.
 pub(crate) struct Wired {
     pub(crate) star: Star,
     pub(crate) network: Box<dyn Network>,
 }
 
-/// Runs a test on each network; with [`netem_only`] on the kernel's alone.
+/// Runs `body` with `n` nodes on each kind of network, or only the kernel's if [`netem_only`].
 pub(crate) fn each_network(test: &str, n: u8, body: impl Fn(&Wired)) {
     inside(test, || {
         let kinds = [NetworkKind::Kernel, NetworkKind::Switch];
@@ -31,7 +31,7 @@ pub(crate) fn each_network(test: &str, n: u8, body: impl Fn(&Wired)) {
     });
 }
 
-/// Whether the kernel's network must have netem, and no other network counts.
+/// Returns whether only the kernel network is tested, and must use netem.
 pub(crate) fn netem_only() -> bool {
     std::env::var_os("SQUALL_NETEM_ONLY").is_some()
 }
@@ -64,15 +64,15 @@ impl Wired {
         self.star.ids().into_iter().filter(|id| id != "clients").collect()
     }
 
-    /// Makes these the qualities of the links, and all others healthy.
+    /// Sets the qualities of `links`, and makes all other links healthy.
     pub(crate) fn apply(&self, links: &[(&str, &str, &Quality)]) {
         let links =
             links.iter().map(|(from, to, quality)| (Pair::new(*from, *to), (*quality).clone()));
         self.network.apply(&links.collect()).unwrap();
     }
 
-    /// Whether packets whose payload a verdict of NFQUEUE has changed are lost before they reach their
-    /// receiver, all of them and with the right checksum. Seen on Linux 6.18; the cause is unknown.
+    /// Returns whether this kernel drops every packet whose payload an NFQUEUE verdict has changed,
+    /// although its checksum is valid. Seen on Linux 6.18; the cause is unknown.
     fn loses_what_a_queue_changed(&self) -> bool {
         if self.network.kind() != NetworkKind::Kernel {
             return false;
@@ -86,7 +86,8 @@ impl Wired {
             spacing: Duration::from_millis(1),
             patience: Duration::from_millis(200),
         };
-        // A wrong checksum would be our mistake, and the receiver counts those.
+        // A wrong checksum would be Squall's own bug, and would show in the receiver's
+        // `InCsumErrors`.
         let refused = || {
             let statistics = std::fs::read_to_string("/proc/thread-self/net/snmp").unwrap();
             let udp = statistics.lines().filter(|line| line.starts_with("Udp:")).nth(1);
@@ -99,8 +100,8 @@ impl Wired {
         seen[&there].arrived() == 0 && refused == 0
     }
 
-    /// Whether the network can give the link from n1 to n2 this quality. One that cannot must say
-    /// so, and leave the link alone.
+    /// Returns whether the network can apply `quality` to the link from n1 to n2.
+    /// If it rejects the quality, also checks that applying it fails with the same reason.
     pub(crate) fn takes(&self, quality: &Quality) -> bool {
         let there = Pair::new("n1", "n2");
         let Some(why) = self.network.refuses(&there, quality) else {

@@ -1,6 +1,6 @@
-//! How long to wait before dialling again: exponential with full jitter ("Exponential Backoff And
-//! Jitter", AWS Architecture Blog, 2015), so that nodes that lost each other together do not come
-//! back in step.
+//! Reconnect delays: exponential backoff with full jitter ("Exponential Backoff And Jitter", AWS
+//! Architecture Blog, 2015), so that nodes that were disconnected together do not reconnect in
+//! lockstep.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::time::Duration;
@@ -10,13 +10,14 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::members::NodeIndex;
 
-/// The first wait is at most this long.
+/// Upper bound of the first reconnect delay.
 const FIRST_MS_MAX: u64 = 20;
 
-/// No wait is longer: with a connect limit of 500 ms a healed link is back within about a second.
+/// Upper bound of every delay. With the 500 ms connect timeout, a healed link reconnects within
+/// about a second.
 const WAIT_MS_MAX: u64 = 500;
 
-/// The waits of one peer's dialer.
+/// The reconnect backoff state for one peer.
 #[derive(Debug)]
 pub(super) struct Backoff {
     chance: ChaCha8Rng,
@@ -24,28 +25,27 @@ pub(super) struct Backoff {
 }
 
 impl Backoff {
-    /// Each peer has its own stream of the seed, so that a draw for one moves nothing for another.
+    /// Uses a separate RNG stream per peer, so that one peer's delays do not affect another's.
     pub(super) fn of_peer(seed: u64, peer: NodeIndex) -> Backoff {
         let mut chance = ChaCha8Rng::seed_from_u64(seed);
         chance.set_stream(u64::from(peer.0));
         Backoff { chance, failures: 0 }
     }
 
-    /// The next wait.
+    /// Returns the next delay and doubles the ceiling for the following one.
     pub(super) fn next_wait(&mut self) -> Duration {
         let ceiling_ms = FIRST_MS_MAX.saturating_mul(1 << self.failures.min(16)).min(WAIT_MS_MAX);
         self.failures = self.failures.saturating_add(1);
         Duration::from_millis(self.chance.random_range(0..=ceiling_ms))
     }
 
-    /// A link was made: start over.
+    /// Resets the backoff after a successful connection.
     pub(super) fn reset(&mut self) {
         self.failures = 0;
     }
 }
 
-/// A seed from the operating system, by way of std's hasher keys, which are drawn from it. Good
-/// enough to spread waits.
+/// Returns a seed derived from the OS-seeded keys of std's hasher, which is good enough for jitter.
 pub(super) fn seed_from_entropy() -> u64 {
     RandomState::new().build_hasher().finish()
 }

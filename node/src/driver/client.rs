@@ -1,5 +1,5 @@
-//! One accepted connection: requests in, replies out. If the first request is a peer's greeting,
-//! the connection becomes a link.
+//! Serves an accepted connection: reads requests and writes replies. If the first request is a
+//! peer's greeting, the connection becomes a peer link.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -19,33 +19,33 @@ use crate::message::{
     RequestBody, is_readable,
 };
 
-/// The longest key, in bytes.
+/// Maximum key length, in bytes.
 const KEY_BYTES_MAX: usize = 1024;
 
-/// The longest payload of a put, in bytes: the reply to a get carries the same value behind a
-/// longer header and must fit into a frame.
+/// Maximum payload of a put, in bytes. The reply to a get carries the same value with a longer
+/// header and must fit in a frame.
 const PUT_PAYLOAD_BYTES_MAX: usize = PAYLOAD_BYTES_MAX - 4096;
 
-/// How reading requests ended.
+/// The reason why a connection stopped reading client requests.
 enum End {
-    /// No more requests: answer what is open, then close.
+    /// No more requests will be read; answer the pending ones, then close.
     Closed,
-    /// A peer greets; the decoder holds what followed.
+    /// A peer sent a greeting; the decoder holds the bytes that followed it.
     Peer(Greeting, Decoder),
 }
 
-/// A reply that needs no core.
+/// An error reply that the driver sends without involving the core.
 struct Refusal {
     id: u64,
     outcome: Outcome,
-    /// False if what follows on the connection cannot be trusted.
+    /// False if the rest of the connection's input cannot be trusted.
     goes_on: bool,
 }
 
-/// Serves a connection to its end.
+/// Serves an accepted connection until it closes.
 pub(super) async fn serve<M: PeerMessage>(shared: Rc<Shared<M>>, mut socket: TcpStream) {
-    // Without these replies still arrive, only later, and a client that vanished holds its place
-    // longer.
+    // Failures are harmless: replies are only delayed, and a vanished client keeps its connection
+    // slot for longer.
     let _ = socket.set_nodelay(true);
     let _ = keep_alive(&socket);
     let outbox = Rc::new(Outbox::default());
@@ -68,8 +68,8 @@ pub(super) async fn serve<M: PeerMessage>(shared: Rc<Shared<M>>, mut socket: Tcp
     }
 }
 
-/// Lets the kernel ask whether a silent client still exists: one whose end was lost in a partition
-/// would else stay connected for ever.
+/// Enables TCP keepalive, so that a client whose close was lost in a partition does not stay
+/// connected for ever.
 fn keep_alive(socket: &TcpStream) -> rustix::io::Result<()> {
     sockopt::set_socket_keepalive(socket, true)?;
     sockopt::set_tcp_keepidle(socket, Duration::from_secs(15))?;
@@ -77,8 +77,8 @@ fn keep_alive(socket: &TcpStream) -> rustix::io::Result<()> {
     sockopt::set_tcp_keepcnt(socket, 3)
 }
 
-/// Reads requests and hands them to the core until the client ends, errs, or turns out to be a
-/// peer.
+/// Passes requests to the core until the client disconnects, sends invalid input or identifies
+/// itself as a peer.
 async fn read_requests<M>(
     shared: &Shared<M>,
     number: u64,
@@ -193,7 +193,7 @@ fn refuse_frame(error: FrameError) -> Refusal {
     Refusal { id: 0, outcome: Outcome::failed(kind, error.to_string()), goes_on: false }
 }
 
-/// What can still be read of a request that cannot.
+/// The request ID alone, for replying to a request that otherwise fails to parse.
 #[derive(Deserialize)]
 struct IdOnly {
     header: HeaderIdOnly,
@@ -204,7 +204,7 @@ struct HeaderIdOnly {
     id: u64,
 }
 
-/// Answers a peer's greeting and serves the link.
+/// Responds to a peer's greeting and serves the peer link until it closes.
 async fn serve_link<M: PeerMessage>(
     shared: &Rc<Shared<M>>,
     greeting: &Greeting,

@@ -1,22 +1,22 @@
-//! The clocks of the machine, read as plain numbers so that they stand on the same axis as the
-//! harness's.
+//! Reads the system clocks as raw nanoseconds, so that the node's timestamps are comparable with
+//! the harness's.
 
 use rustix::time::{ClockId, Timespec, clock_gettime};
 
 use crate::core::Now;
 
-/// Reads both clocks.
+/// Reads the monotonic clock and the wall clock.
 pub(super) fn now() -> Now {
     Now { mono_ns: mono_ns(), wall_ns: nanoseconds(clock_gettime(ClockId::Realtime)) }
 }
 
-/// CLOCK_MONOTONIC, in ns.
+/// Reads CLOCK_MONOTONIC, in nanoseconds.
 pub(super) fn mono_ns() -> u64 {
     nanoseconds(clock_gettime(ClockId::Monotonic))
 }
 
-/// By how much a time namespace shifts this process's CLOCK_MONOTONIC, in ns; 0 without one
-/// (time_namespaces(7)).
+/// Returns the offset that a time namespace applies to this process's CLOCK_MONOTONIC, in ns; 0
+/// without a namespace (time_namespaces(7)).
 pub(super) fn mono_offset_ns() -> i64 {
     std::fs::read_to_string("/proc/self/timens_offsets")
         .ok()
@@ -32,7 +32,8 @@ fn parse_offset(text: &str) -> Option<i64> {
     seconds.checked_mul(1_000_000_000)?.checked_add(nanoseconds)
 }
 
-/// Times before the clock's origin count as the origin: a set-back wall clock must not wrap around.
+/// Converts to nanoseconds. Negative seconds count as 0, so that a wall clock that was set back
+/// cannot wrap around.
 fn nanoseconds(time: Timespec) -> u64 {
     let whole = u64::try_from(time.tv_sec).unwrap_or(0).saturating_mul(1_000_000_000);
     whole.saturating_add(u64::try_from(time.tv_nsec).unwrap_or(0))

@@ -1,5 +1,5 @@
-//! Keeping a link to one peer: dial, greet, serve, and after every end wait a little and dial
-//! again.
+//! Maintains the outgoing connection to one peer: dials, sends the greeting, serves the link, and
+//! redials with backoff when it closes.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -16,11 +16,11 @@ use crate::frame::{Decoder, PEER_PAYLOAD_BYTES_MAX};
 use crate::members::NodeIndex;
 use crate::message::{FORMAT_VERSION, PeerMessage, Request, RequestBody, RequestHeader};
 
-/// How long a connect may take. The kernel sends a lost SYN again only after a second, so a longer
-/// wait would not help.
+/// Connect timeout. The kernel retransmits a lost SYN only after a second, so waiting longer would
+/// not help.
 const CONNECT_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// Never returns.
+/// Connects to `peer`, and reconnects whenever the link closes. Never returns.
 pub(super) async fn keep_connected<M: PeerMessage>(
     shared: Rc<Shared<M>>,
     peer: NodeIndex,
@@ -45,13 +45,14 @@ pub(super) async fn keep_connected<M: PeerMessage>(
     }
 }
 
-/// Greets and serves until the link ends: (why, whether it was ever up).
+/// Sends the greeting and serves the link until it closes. Returns the reason for closing and
+/// whether the link was ever established.
 async fn serve<M: PeerMessage>(
     shared: &Rc<Shared<M>>,
     peer: NodeIndex,
     mut socket: TcpStream,
 ) -> (String, bool) {
-    // Without these the link still works, only slower to answer and slower to vanish.
+    // Failures are harmless: the link only responds and closes more slowly.
     let _ = socket.set_nodelay(true);
     let _ = socket.set_zero_linger();
     let outbox = Rc::new(Outbox::default());

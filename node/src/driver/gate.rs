@@ -1,19 +1,19 @@
-//! The gate behind the trace: a judge outside that is told every line and may keep the node from
-//! going on.
+//! The trace gate: an external process that receives every trace line and can block the node at
+//! that point.
 //!
-//! The order of a turn makes this exact: the trace is handed over before the log's batch goes to
-//! the disk and before any byte leaves (`driver/node.rs`). A node that waits here has appended and
-//! not synced, has been elected and told nobody; what is done to it meanwhile is done at that very
-//! moment.
+//! The block is exact because each turn writes the trace before it submits the log batch or sends
+//! any byte (`driver/node.rs`). A node that waits at the gate may, for example, have appended but
+//! not synced, or have won an election but told no peer. A fault injected during the wait takes
+//! effect at exactly that moment.
 //!
-//! A batch goes out as its length, four bytes in big-endian order, and its lines; one byte of
-//! answer lets the node go on. A gate that is gone keeps nobody.
+//! A batch is sent as a four-byte big-endian length followed by its lines. A one-byte response lets
+//! the node continue. Once the gate disconnects, it no longer blocks the node.
 
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-/// An open gate.
+/// The node's connection to the trace gate.
 #[derive(Debug)]
 pub(super) struct Gate {
     stream: UnixStream,
@@ -23,12 +23,13 @@ impl Gate {
     /// Connects to the socket at `path`.
     ///
     /// # Errors
-    /// What the system said.
+    /// If the socket cannot be connected.
     pub(super) fn connect(path: &Path) -> io::Result<Gate> {
         Ok(Gate { stream: UnixStream::connect(path)? })
     }
 
-    /// Tells of these lines and waits for the answer; false if nobody is there any more.
+    /// Sends trace lines and blocks until the gate responds. Returns false if the gate has
+    /// disconnected.
     pub(super) fn pass(&mut self, lines: &[u8]) -> bool {
         let Ok(length) = u32::try_from(lines.len()) else { return true };
         let told = self

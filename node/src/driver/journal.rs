@@ -1,6 +1,7 @@
-//! The log's thread: commits one batch at a time, off the runtime, while the next one is collected.
+//! The write-ahead log thread, which commits one batch at a time outside the async runtime while
+//! the next batch is collected.
 //!
-//! Group commit falls out of it: what arrives during an fsync shares the next one.
+//! This yields group commit: records that arrive during an fsync share the next fsync.
 
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
@@ -11,19 +12,18 @@ use tokio::sync::mpsc;
 use crate::error::NodeError;
 use crate::wal::{Batch, FileStorage, Wal};
 
-/// From this many collected bytes on the node takes no more work until the disk caught up. One turn
-/// may still add 64 records of a frame each, which stays far below what a reader of the log
-/// believes ([`crate::wal::PAYLOAD_BYTES_MAX`]).
+/// Size of the pending batch above which the node accepts no work until the disk catches up. One
+/// turn can still add 64 frame-sized records, which stays far below the log reader's limit
+/// ([`crate::wal::PAYLOAD_BYTES_MAX`]).
 const COLLECTED_BYTES_MAX: usize = 8 << 20;
 
-/// What goes to the disk as a whole: a new content for the log, if it is replaced, and then a
-/// batch.
+/// One job for the log thread: an optional replacement of the whole log, followed by a batch.
 #[derive(Debug, Default)]
 struct Work {
     content: Option<Vec<Vec<u8>>>,
     batch: Batch,
-    /// Records that are durable when it is done and stand in neither: the new content holds what
-    /// they said, and itself counts as one.
+    /// Number of records outside `batch` that this job makes durable: those superseded by
+    /// `replacement`, plus one for each replacement itself.
     covered: u64,
 }
 
@@ -33,7 +33,7 @@ impl Work {
     }
 }
 
-/// What the disk thread reports.
+/// The log thread's report on a finished job.
 #[derive(Debug)]
 struct Done {
     work: Work,
@@ -41,7 +41,7 @@ struct Done {
     took_us: u64,
 }
 
-/// How the disk does.
+/// The count and durations of the log's fsyncs.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct FsyncTimes {
     pub(super) count: u64,
@@ -49,11 +49,11 @@ pub(super) struct FsyncTimes {
     pub(super) slowest_us: u64,
 }
 
-/// The runtime's side of the log.
+/// The async runtime's handle to the write-ahead log thread.
 #[derive(Debug)]
 pub(super) struct Journal {
     collecting: Work,
-    /// The other one, when it is not at the disk.
+    /// The second job buffer; `None` while the log thread has it.
     idle: Option<Work>,
     to_disk: SyncSender<Work>,
     from_disk: mpsc::Receiver<Done>,
@@ -62,8 +62,8 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    /// Starts the thread. It ends when the journal is dropped; nobody waits for it, because an
-    /// fsync may hang and a node that is told to stop stops at once.
+    /// Starts the log thread, which exits when this handle is dropped. The thread is never joined,
+    /// because an fsync can hang and the node must stop promptly on request.
     pub(super) fn start(wal: Wal<FileStorage>) -> Result<Journal, NodeError> {
         let (to_disk, works) = sync_channel(1);
         let (reports, from_disk) = mpsc::channel(1);
@@ -90,14 +90,14 @@ impl Journal {
         self.collecting.batch.push(record);
     }
 
-    /// Replaces the log by these records: what was collected before is in them.
+    /// Replaces the whole log with `records`, which must cover all records appended so far.
     pub(super) fn replace(&mut self, records: Vec<Vec<u8>>) {
         self.collecting.covered += u64::from(self.collecting.batch.records()) + 1;
         self.collecting.batch.clear();
         self.collecting.content = Some(records);
     }
 
-    /// Hands the collected batch to the disk, unless it is still busy with the one before.
+    /// Submits the pending batch to the log thread, unless the previous batch is still in progress.
     pub(super) fn submit(&mut self) -> Result<(), NodeError> {
         if self.collecting.is_empty() {
             return Ok(());
@@ -107,16 +107,16 @@ impl Journal {
         self.to_disk.send(work).map_err(|_| ended())
     }
 
-    /// True if the node must not take more work.
+    /// Returns whether the pending batch is so large that the node must stop accepting work.
     pub(super) fn is_full(&self) -> bool {
         self.collecting.batch.byte_count() > COLLECTED_BYTES_MAX
     }
 
-    /// Waits for the batch at the disk; returns how many records of this life are durable. May be
-    /// dropped and called again.
+    /// Waits for the batch in progress, and returns the number of this incarnation's records that
+    /// are durable. Cancel-safe.
     ///
     /// # Errors
-    /// [`NodeError::LogFailed`]: the node must end.
+    /// [`NodeError::LogFailed`], after which the node must exit.
     pub(super) async fn committed(&mut self) -> Result<u64, NodeError> {
         let Done { mut work, outcome, took_us } = self.from_disk.recv().await.ok_or_else(ended)?;
         outcome.map_err(NodeError::LogFailed)?;
@@ -131,13 +131,12 @@ impl Journal {
         Ok(self.durable)
     }
 
-    /// How the disk does.
     pub(super) fn times(&self) -> FsyncTimes {
         self.times
     }
 }
 
-/// The thread. A failure is reported once and ends it.
+/// Runs the log thread. After a failure it sends one report and exits.
 fn commit_all(mut wal: Wal<FileStorage>, works: &Receiver<Work>, reports: &mpsc::Sender<Done>) {
     while let Ok(mut work) = works.recv() {
         let started = Instant::now();

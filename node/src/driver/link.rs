@@ -1,10 +1,10 @@
-//! A link between two nodes, the same on both sides after the greeting: messages for the core, and
-//! a heartbeat.
+//! A connection between two nodes after the greeting. It carries the core's messages and a
+//! heartbeat.
 //!
-//! The heartbeat is there because TCP does not notice: after a partition the kernel waits longer
-//! and longer before it sends again, so a link on which nothing was heard for a while is dropped
-//! and dialled anew. Silence is counted in ticks of this task, not in time: a node that was paused
-//! must first read what arrived meanwhile before it blames the link.
+//! The heartbeat is needed because TCP recovers slowly: after a partition, the kernel's
+//! retransmission timeout keeps growing. A link that stays silent is therefore dropped and
+//! redialled. Silence is counted in ticks of this task, not in elapsed time, so that a node that
+//! was paused first reads what arrived in the meantime.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -21,30 +21,30 @@ use crate::frame::Decoder;
 use crate::members::NodeIndex;
 use crate::message::{FORMAT_VERSION, Greeting, PeerBody, PeerFrame, PeerMessage};
 
-/// Time between two pings.
+/// Interval between pings.
 const PING_EVERY: Duration = Duration::from_millis(150);
 
-/// Ticks without a sound after which a link counts as dead: four, so that one lost segment (TCP
-/// sends again after 200 ms) does no harm.
+/// Number of silent ping intervals after which a link is considered dead. Four tolerates one lost
+/// segment, which TCP retransmits after 200 ms.
 const SILENT_TICKS_MAX: u32 = 4;
 
-/// Bytes asked of the kernel at once.
+/// Buffer space reserved for each socket read.
 pub(super) const READ_BYTES: usize = 64 << 10;
 
-/// One side of one link, until it ends.
+/// One node's end of a connection to a peer.
 pub(super) struct Link<M> {
     pub(super) shared: Rc<Shared<M>>,
     pub(super) peer: NodeIndex,
     pub(super) side: Side,
     pub(super) outbox: Rc<Outbox>,
-    /// Which life of the peer is at the other end; 0 before it greeted.
+    /// The peer's incarnation number; 0 until its greeting arrives.
     pub(super) incarnation: u64,
-    /// Present once the greeting was answered.
+    /// Keeps the link registered for sending; `None` until the greeting is accepted.
     pub(super) known: Option<LinkGuard<M>>,
 }
 
 impl<M: PeerMessage> Link<M> {
-    /// Reads until the link ends; returns why, in words.
+    /// Reads and handles frames until the link closes, and returns the reason.
     pub(super) async fn read(
         &mut self,
         mut socket: impl AsyncRead + Unpin,
@@ -78,7 +78,7 @@ impl<M: PeerMessage> Link<M> {
         }
     }
 
-    /// Handles every whole frame that was read.
+    /// Handles every complete frame in the decoder.
     async fn take_all(&mut self, decoder: &mut Decoder) -> Result<(), String> {
         loop {
             let frame = match decoder.next_payload() {
@@ -89,7 +89,7 @@ impl<M: PeerMessage> Link<M> {
             let lamport = frame.header.lamport;
             match frame.body {
                 PeerBody::Message(message) if self.known.is_some() => {
-                    // Waits while the core is busy; then TCP holds the peer back.
+                    // Blocks while the core's inbox is full; TCP flow control then slows the peer.
                     let inbound = Inbound::Message {
                         from: self.peer,
                         stamp: Stamp { incarnation: self.incarnation, lamport },
@@ -124,7 +124,7 @@ impl<M: PeerMessage> Link<M> {
         self.establish().await
     }
 
-    /// From now on messages may take this link.
+    /// Registers the link for sending messages and notifies the core.
     pub(super) async fn establish(&mut self) -> Result<(), String> {
         self.known = Some(self.shared.add_link(self.peer, self.side, &self.outbox));
         self.shared
@@ -134,14 +134,14 @@ impl<M: PeerMessage> Link<M> {
             .map_err(|_| "the node is shutting down".to_owned())
     }
 
-    /// Says something that depends on no event of the core.
+    /// Sends a control frame immediately; it must not depend on any event of the core.
     pub(super) fn say(&self, body: PeerBody<M>) {
         self.outbox.push(&self.shared.stamped_frame(body));
         self.outbox.wake();
     }
 }
 
-/// Whether to talk to a node that greets so; returns which it is.
+/// Checks that a greeting comes from a compatible cluster member, and returns its index.
 pub(super) fn check_greeting<M>(
     shared: &Shared<M>,
     greeting: &Greeting,
@@ -168,7 +168,8 @@ pub(super) fn check_greeting<M>(
     Ok(peer)
 }
 
-/// Reads a frame. One of a newer format that does not parse is skipped, one of our own is an error.
+/// Parses a peer frame. An unparsable frame is skipped if its format version is newer, and is an
+/// error otherwise.
 fn parse<M: PeerMessage>(payload: &[u8]) -> Result<PeerFrame<M>, String> {
     schema::read(payload).or_else(|error| {
         match serde_json::from_slice::<PeerFrame<IgnoredAny>>(payload) {
@@ -180,7 +181,7 @@ fn parse<M: PeerMessage>(payload: &[u8]) -> Result<PeerFrame<M>, String> {
     })
 }
 
-/// Text of a peer for the log: escaped and bounded.
+/// Escapes and truncates untrusted text for a log or error message.
 pub(super) fn shown(text: &str) -> String {
     text.escape_debug().take(200).collect()
 }

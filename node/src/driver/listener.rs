@@ -1,4 +1,4 @@
-//! Accepting connections, of clients and peers alike.
+//! The accept loop for connections from clients and peers.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,14 +11,15 @@ use super::client;
 use super::shared::Shared;
 use crate::message::PeerMessage;
 
-/// Connections at most; each holds at most one unfinished frame. Others wait in the kernel's queue
-/// until one ends.
+/// Maximum number of open connections, each of which buffers at most one partial frame. Further
+/// connections wait in the kernel's backlog.
 const CONNECTIONS_MAX: usize = 1024;
 
-/// Wait after a failed accept: it fails for want of descriptors, and does not get better at once.
+/// Delay after a failed accept. The usual cause is a lack of descriptors, which takes time to
+/// clear.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Never returns.
+/// Accepts connections and serves each in its own task. Never returns.
 pub(super) async fn serve<M: PeerMessage>(listener: TcpListener, shared: Rc<Shared<M>>) {
     let mut connections = JoinSet::new();
     loop {

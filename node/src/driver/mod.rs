@@ -1,11 +1,11 @@
-//! The driver: everything a core must not have - sockets, a disk, clocks and chance. One driver
-//! serves every core.
+//! The driver, which provides a core with sockets, a disk, clocks and randomness. All cores share
+//! this driver.
 //!
-//! One thread does all but the log: connections, core and trace take turns on a current-thread
-//! runtime, so a turn is never interrupted and no lock is needed. The log has a thread of its own,
-//! because an fsync blocks. A turn is: take what arrived, step the core, write the trace, hand the
-//! log's batch over, and only then let bytes out (`driver/node.rs`). Not taken: a task per
-//! operation. Its order of effects would be the scheduler's, and the simulator could not repeat it.
+//! Connections, the core and the trace run on one current-thread runtime, so a turn of the event
+//! loop is never interrupted and needs no locks. The write-ahead log has its own thread, because
+//! fsync blocks. Each turn reads the inbox, steps the core, writes the trace, submits the log
+//! batch, and only then sends bytes (`driver/node.rs`). There is no task per operation, because the
+//! scheduler would then decide the order of effects and the simulator could not reproduce it.
 
 mod backoff;
 mod client;
@@ -43,44 +43,43 @@ use crate::message::Greeting;
 use crate::trace::Tracer;
 use crate::wal::{self, FileStorage, Storage, Wal};
 
-/// What the driver needs to know; the core's own parameters are not its business.
+/// The driver's settings. The core's parameters are configured separately.
 #[derive(Clone, Debug)]
 pub struct DriverConfig {
-    /// All members.
+    /// All cluster members, including this node.
     pub members: Members,
-    /// This node.
+    /// This node's index among the members.
     pub me: NodeIndex,
-    /// Where clients and peers connect.
+    /// The address on which the node accepts clients and peers.
     pub listen: SocketAddr,
-    /// Where the other members listen.
+    /// The addresses of the other members.
     pub peers: Vec<(NodeIndex, SocketAddr)>,
-    /// The data folder; created if missing.
+    /// The data directory; created if missing.
     pub data: PathBuf,
     /// The file the trace is appended to.
     pub trace: PathBuf,
-    /// A socket that is told of every line of the trace, and whose answer is awaited before
-    /// anything that depends on it is done.
+    /// A Unix socket that receives every trace line. The node waits for its response before doing
+    /// anything that depends on the line.
     pub gate: Option<PathBuf>,
-    /// How many nodes were started before this one and with it, counted over the whole cluster; see
-    /// [`Lamport`].
+    /// Number of node starts in the whole cluster so far, including this one; see [`Lamport`].
     pub start: Option<u64>,
-    /// Seed of the driver's chance; drawn if missing.
+    /// Seed for the reconnect delays; random if `None`.
     pub seed: Option<u64>,
-    /// Checksum over what all nodes must agree on.
+    /// Checksum of the settings on which all nodes must agree.
     pub layout: u32,
-    /// The planted bug that is switched on, if it is one of the log's.
+    /// The enabled planted bug; the driver implements those that affect the log.
     pub planted: Planted,
 }
 
-/// Messages waiting for the core at most. A full inbox stops the readers, and TCP stops the
+/// Capacity of the core's inbox. When it is full, the readers block and TCP flow control stops the
 /// senders.
 const INBOX_MAX: usize = 256;
 
-/// Recovers the data folder, then serves until SIGTERM or SIGINT. `make` gets the incarnation,
-/// which is durable by then.
+/// Recovers the data directory, then serves until SIGTERM or SIGINT. `make_core` receives the
+/// incarnation number, which is already durable.
 ///
 /// # Errors
-/// [`NodeError`]: a start that is not possible, or a disk that failed.
+/// [`NodeError`] if the node cannot start or its disk fails.
 pub fn run<C: Core>(config: &DriverConfig, make: impl FnOnce(u64) -> C) -> Result<(), NodeError> {
     let _lock = lock_data(&config.data)?;
     let wal_path = config.data.join(wal::FILE);
@@ -111,7 +110,8 @@ pub fn run<C: Core>(config: &DriverConfig, make: impl FnOnce(u64) -> C) -> Resul
     runtime.block_on(LocalSet::new().run_until(serve(config, core, incarnation, tracer, journal)))
 }
 
-/// Everything that needs the runtime. The tasks end with this function: their sets abort them.
+/// Runs the listener, the dialers and the event loop. Their tasks are aborted when this function
+/// returns.
 async fn serve<C: Core>(
     config: &DriverConfig,
     core: C,
@@ -131,7 +131,7 @@ async fn serve<C: Core>(
         incarnation,
         layout: config.layout,
     };
-    // A life that nobody counted is counted by itself.
+    // Without a cluster-wide start count, fall back to the node's own incarnation number.
     let lamport = Lamport::of_start(config.start.unwrap_or(0).max(incarnation));
     let shared =
         Rc::new(shared::Shared::new(config.members.clone(), greeting, lamport, inbox_sender));
@@ -154,13 +154,13 @@ async fn serve<C: Core>(
         _ = interrupt.recv() => Ok(()),
         outcome = node.run(inbox) => outcome,
         () = listener::serve(listener, Rc::clone(&shared)) => Ok(()),
-        // A dialer never returns, so this is a broken rule of our own: loud.
+        // A dialer never returns, so it can end only by a panic, which is propagated.
         Some(Err(panic)) = dialers.join_next() => std::panic::resume_unwind(panic.into_panic()),
     }
 }
 
-/// Creates the data folder and keeps other processes out of it: two that share it would give one
-/// version twice.
+/// Creates and locks the data directory. Two processes that shared it could assign the same version
+/// twice.
 fn lock_data(data: &Path) -> Result<File, NodeError> {
     disk::create_directory(data).map_err(|source| file_error("create", data, source))?;
     let folder = File::open(data).map_err(|source| file_error("open", data, source))?;

@@ -1,5 +1,5 @@
-//! The node's turns: events in, effects out, in an order that holds what the trace and the log
-//! promise.
+//! The node's event loop. Each turn feeds events to the core and executes its effects in the order
+//! that the guarantees of the trace and the log require.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -20,25 +20,25 @@ use crate::message::{Outcome, PeerBody, RequestBody};
 use crate::status::Status;
 use crate::trace::Tracer;
 
-/// Messages in one turn at most. See `journal::COLLECTED_BYTES_MAX` before raising it.
+/// Maximum number of messages per turn. See `journal::PENDING_BYTES_MAX` before raising it.
 const TURN_MESSAGES_MAX: usize = 64;
 
-/// How long the node sleeps when the core wants nothing: it is woken by messages anyway.
+/// Sleep time when the core has no deadline; incoming messages wake the node anyway.
 const IDLE_NS: u64 = 60_000_000_000;
 
-/// A core with everything around it.
+/// The event loop that connects a core to its connections, log and trace.
 pub(super) struct Node<C: Core> {
     core: C,
     shared: Rc<Shared<C::Message>>,
     tracer: Tracer<Sink>,
     journal: Journal,
-    /// Reused from step to step.
+    /// Buffer for the core's effects, reused across steps.
     effects: Vec<Effect<C::Message>>,
-    /// Connections that got something in this turn.
+    /// Outboxes that received data in this turn and must be woken at its end.
     touched: Vec<Rc<Outbox>>,
     started_ns: u64,
     queue_depth_max: u64,
-    /// The core wants to end, and why.
+    /// The reason why the core asked to stop, if it did.
     stopped: Option<String>,
 }
 
@@ -63,7 +63,7 @@ impl<C: Core> Node<C> {
         }
     }
 
-    /// The core's first step.
+    /// Sends the start event to the core.
     ///
     /// # Errors
     /// [`NodeError::TraceFailed`].
@@ -72,7 +72,7 @@ impl<C: Core> Node<C> {
         self.release()
     }
 
-    /// Takes turns until the disk fails or the core ends.
+    /// Runs the event loop until the disk fails or the core stops the node.
     ///
     /// # Errors
     /// [`NodeError::LogFailed`], [`NodeError::TraceFailed`] or [`NodeError::Stopped`].
@@ -131,7 +131,8 @@ impl<C: Core> Node<C> {
         }
     }
 
-    /// Steps the core and carries its effects out, up to the point where bytes would leave.
+    /// Steps the core and executes its effects. Outgoing bytes are only buffered until the turn
+    /// ends.
     fn step(&mut self, event: Event<C::Message>) {
         let now = clock::now();
         let mut effects = std::mem::take(&mut self.effects);
@@ -171,7 +172,8 @@ impl<C: Core> Node<C> {
         } else if let PeerBody::Message(message) = &frame.body
             && let Some(event) = self.core.sent(to, message, stamp)
         {
-            // The frame's own stamp: it is this event that the receiver's stamps must exceed.
+            // Trace the frame's own timestamp, because the receiver's timestamps must exceed this
+            // event's.
             self.tracer.record(mono_ns, stamp.lamport, &event);
         }
         self.touch(outbox);
@@ -190,8 +192,8 @@ impl<C: Core> Node<C> {
         }
     }
 
-    /// Ends a turn. The trace is handed over first; the writers run only after this function
-    /// returned, for they share its thread.
+    /// Ends a turn: flushes the trace, submits the log batch and wakes the outboxes. The socket
+    /// writers share this thread, so they run only after this function returns.
     fn release(&mut self) -> Result<(), NodeError> {
         self.tracer.flush().map_err(NodeError::TraceFailed)?;
         if let Some(reason) = self.stopped.take() {

@@ -1,5 +1,5 @@
-//! What waits to be written to one connection: one growing buffer, written as a whole, so that a
-//! busy connection needs one write for many messages.
+//! The send buffer of one connection. The whole buffer is written at once, so a busy connection
+//! needs one write for many messages.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -10,25 +10,25 @@ use tokio::sync::Notify;
 
 use crate::frame;
 
-/// Bytes that wait for a peer at most. More is dropped like a lost packet, and the core's calls are
-/// made again: a turn must never wait for a peer, or two nodes could wait for each other.
+/// Maximum bytes queued for a peer. Further messages are dropped like lost packets, and the core
+/// retries. A turn must never block on a peer, or two nodes could deadlock.
 const PEER_BYTES_MAX: usize = 8 << 20;
 
-/// Requests of one client that may be open. The next is read when one is answered and its reply
-/// handed to the kernel.
+/// Maximum number of pending requests per client. The next request is read only after a reply has
+/// been written to the socket.
 const OPEN_REQUESTS_MAX: usize = 256;
 
-/// A buffer larger than this is given back once it was written.
+/// A write buffer with more capacity than this is freed after use.
 const KEPT_BYTES_MAX: usize = 256 << 10;
 
-/// The outgoing side of one connection. Shared by who fills it and who writes it, both on one
+/// The send buffer of one connection, shared by the producers and the writer task on a single
 /// thread.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     buffer: RefCell<Vec<u8>>,
-    /// Replies in `buffer`.
+    /// Number of replies in `buffer`.
     replies: Cell<usize>,
-    /// Requests that were read and whose replies were not yet handed to the kernel.
+    /// Number of requests read whose replies have not been written to the socket yet.
     open: Cell<usize>,
     is_closing: Cell<bool>,
     filled: Notify,
@@ -36,8 +36,8 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    /// Adds a message to a peer, or drops it (false) if too much waits already. Call
-    /// [`Outbox::wake`] when it may leave.
+    /// Queues a message for a peer, or drops it and returns false if the buffer is full. Call
+    /// [`Outbox::wake`] to send it.
     pub(super) fn push(&self, message: &impl Serialize) -> bool {
         let mut buffer = self.buffer.borrow_mut();
         if buffer.len() > PEER_BYTES_MAX {
@@ -47,38 +47,38 @@ impl Outbox {
         true
     }
 
-    /// Adds the reply to a request that [`Outbox::opened`] counted. Call [`Outbox::wake`] when it
-    /// may leave.
+    /// Queues the reply to a request counted by [`Outbox::count_request`]. Call [`Outbox::wake`] to
+    /// send it.
     pub(super) fn reply(&self, reply: &impl Serialize) {
         append(&mut self.buffer.borrow_mut(), reply);
         self.replies.set(self.replies.get() + 1);
     }
 
-    /// Lets what was added leave.
+    /// Wakes the writer task, which sends the queued bytes.
     pub(super) fn wake(&self) {
         self.filled.notify_one();
     }
 
-    /// Waits until another request may be read.
+    /// Waits until the number of pending requests is below the limit.
     pub(super) async fn room(&self) {
         while self.open.get() >= OPEN_REQUESTS_MAX {
             self.drained.notified().await;
         }
     }
 
-    /// A request was read.
+    /// Counts a newly read request as pending.
     pub(super) fn opened(&self) {
         self.open.set(self.open.get() + 1);
     }
 
-    /// Nothing more will be read: the writer ends when all open requests are answered.
+    /// Marks the end of input: the writer exits once all pending requests are answered.
     pub(super) fn close(&self) {
         self.is_closing.set(true);
         self.filled.notify_one();
     }
 
-    /// Writes whatever is added, until the connection fails or, after [`Outbox::close`], everything
-    /// is answered.
+    /// Writes queued bytes until the connection fails or, after [`Outbox::close`], every request is
+    /// answered.
     pub(super) async fn write_to(&self, mut socket: impl AsyncWrite + Unpin) -> io::Result<()> {
         let mut writing = Vec::new();
         loop {

@@ -1,9 +1,9 @@
-//! A planted bug of schema evolution: a node that writes as a later version might, with values in a
-//! field that older nodes do not know and drop.
+//! A planted schema evolution bug: the node imitates a later version that sends values in a renamed
+//! field, which older nodes ignore.
 //!
-//! Nodes that do the same understand each other, and so do those that do not; only a cluster in the
-//! middle of an upgrade loses values. It is switched on by the environment, since it is a property
-//! of a version and no setting of a cluster.
+//! Nodes of the same version understand each other, so only a cluster in the middle of an upgrade
+//! loses values. An environment variable enables the bug, because it is a property of a version and
+//! not a cluster setting.
 
 use std::sync::LazyLock;
 
@@ -13,19 +13,19 @@ use serde_json::Value;
 
 use crate::bugs::COMPILED;
 
-/// Whether this node writes as a later version might.
+/// Whether this node imitates the later version's schema.
 static IS_NEXT: LazyLock<bool> =
     LazyLock::new(|| COMPILED && std::env::var_os("SQUALL_NEXT_SCHEMA").is_some());
 
-/// The field of a write, and its later name.
+/// The current and the later name of a write's value field.
 const NAMES: [&str; 2] = ["value", "text"];
 
-/// A frame as the later version writes it; `None`: as it is.
+/// Converts a frame to the later schema; `None` if the frame should be sent unchanged.
 pub(super) fn written(frame: &impl Serialize) -> Option<Value> {
     IS_NEXT.then(|| serde_json::to_value(frame).ok()).flatten().map(|frame| renamed(frame, NAMES))
 }
 
-/// Reads a frame of either version.
+/// Decodes a frame, accepting the later schema too if this node uses it.
 pub(super) fn read<F: DeserializeOwned>(payload: &[u8]) -> serde_json::Result<F> {
     if !*IS_NEXT {
         return serde_json::from_slice(payload);

@@ -1,5 +1,5 @@
-//! What the tasks of a node share: who is connected, the Lamport clock, and the way to the core.
-//! All on one thread.
+//! State shared by a node's tasks, which all run on one thread: the connection registry, the
+//! Lamport clock and the core's inbox.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -13,27 +13,27 @@ use crate::lamport::Lamport;
 use crate::members::{Members, NodeIndex};
 use crate::message::{Greeting, Outcome, PeerBody, PeerFrame, Reply, RequestBody, RequestHeader};
 
-/// What arrived for the core.
+/// An item in the core's inbox.
 #[derive(Debug)]
 pub(super) enum Inbound<M> {
     /// A client's request.
     Request { client: ClientRef, header: RequestHeader, body: RequestBody },
     /// A peer's message.
     Message { from: NodeIndex, stamp: Stamp, message: M },
-    /// A link was made.
+    /// A peer link was established.
     LinkUp { peer: NodeIndex },
 }
 
-/// Which side made a link.
+/// Which node initiated a peer link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Side {
-    /// We dialled, and ping.
+    /// This node dialled, so it sends the pings.
     Dialled,
     /// The peer dialled.
     Accepted,
 }
 
-/// Both links to a peer. Two nodes dial each other, and messages take either link: one that works
+/// The two links to a peer. Both nodes dial, and a message can use either link, so one working link
 /// is enough.
 #[derive(Debug, Default)]
 struct Links {
@@ -50,11 +50,11 @@ impl Links {
     }
 }
 
-/// See the file's header.
+/// The state shared by the event loop and the connection tasks.
 #[derive(Debug)]
 pub(super) struct Shared<M> {
     pub(super) members: Members,
-    /// What this node says of itself.
+    /// The greeting that this node sends to its peers.
     pub(super) greeting: Greeting,
     pub(super) lamport: RefCell<Lamport>,
     pub(super) inbox: mpsc::Sender<Inbound<M>>,
@@ -75,7 +75,7 @@ impl<M> Shared<M> {
         Shared { members, greeting, lamport, inbox, clients, links, last_connection: Cell::new(0) }
     }
 
-    /// Makes a client known under a number of its own, until the guard is dropped.
+    /// Registers a client under a new connection ID until the guard is dropped.
     pub(super) fn add_client(self: &Rc<Self>, outbox: &Rc<Outbox>) -> ClientGuard<M> {
         let number = self.last_connection.get() + 1;
         self.last_connection.set(number);
@@ -83,13 +83,13 @@ impl<M> Shared<M> {
         ClientGuard { shared: Rc::clone(self), number }
     }
 
-    /// The way to a client that is still connected.
+    /// Returns the outbox of a client, if it is still connected.
     pub(super) fn client(&self, number: u64) -> Option<Rc<Outbox>> {
         self.clients.borrow().get(&number).cloned()
     }
 
-    /// Makes a link known until the guard is dropped. A newer link of the same side takes the older
-    /// one's place.
+    /// Registers a peer link until the guard is dropped. It replaces an older link of the same
+    /// side.
     pub(super) fn add_link(
         self: &Rc<Self>,
         peer: NodeIndex,
@@ -100,14 +100,14 @@ impl<M> Shared<M> {
         LinkGuard { shared: Rc::clone(self), peer, side, outbox: Rc::clone(outbox) }
     }
 
-    /// The way to a peer: our own link, else the peer's.
+    /// Returns an outbox for `peer`, preferring the link that this node dialled.
     pub(super) fn link(&self, peer: NodeIndex) -> Option<Rc<Outbox>> {
         let links = self.links.borrow();
         let Links { dialled, accepted } = links.get(&peer)?;
         dialled.as_ref().or(accepted.as_ref()).cloned()
     }
 
-    /// How many peers have a link.
+    /// Returns the number of peers with at least one link.
     pub(super) fn peers_connected(&self) -> u64 {
         self.links
             .borrow()
@@ -116,18 +116,18 @@ impl<M> Shared<M> {
             .count() as u64
     }
 
-    /// A reply with the next stamp.
+    /// Builds a reply with the next Lamport timestamp.
     pub(super) fn stamped_reply(&self, id: u64, outcome: Outcome) -> Reply {
         Reply::new(id, self.lamport.borrow_mut().tick(), self.greeting.node.clone(), outcome)
     }
 
-    /// A frame to a peer with the next stamp.
+    /// Builds a peer frame with the next Lamport timestamp.
     pub(super) fn stamped_frame(&self, body: PeerBody<M>) -> PeerFrame<M> {
         PeerFrame::new(self.lamport.borrow_mut().tick(), body)
     }
 }
 
-/// Keeps a client known.
+/// Unregisters a client connection when dropped.
 #[derive(Debug)]
 pub(super) struct ClientGuard<M> {
     shared: Rc<Shared<M>>,
@@ -140,7 +140,7 @@ impl<M> Drop for ClientGuard<M> {
     }
 }
 
-/// Keeps a link known.
+/// Unregisters a peer link when dropped, unless a newer link has replaced it.
 #[derive(Debug)]
 pub(super) struct LinkGuard<M> {
     shared: Rc<Shared<M>>,

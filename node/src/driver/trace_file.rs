@@ -1,4 +1,5 @@
-//! The trace of one more life of the node: its file, and the gate behind it if there is one.
+//! The destination of a node's trace: the file, which each incarnation appends to, and the optional
+//! trace gate.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -7,7 +8,7 @@ use std::path::Path;
 
 use super::gate::Gate;
 
-/// Where the trace goes.
+/// Writes trace lines to the trace file and then to the gate, if there is one.
 #[derive(Debug)]
 pub(super) struct Sink {
     file: File,
@@ -15,17 +16,17 @@ pub(super) struct Sink {
 }
 
 impl Sink {
-    /// Opens the trace at `path`, and the gate if there is to be one.
+    /// Opens the trace file at `path`, and connects to the gate if one is given.
     ///
     /// # Errors
-    /// What the system said.
+    /// If the file cannot be opened or the gate cannot be connected.
     pub(super) fn open(path: &Path, gate: Option<&Path>) -> io::Result<Sink> {
         Ok(Sink { file: open(path)?, gate: gate.map(Gate::connect).transpose()? })
     }
 }
 
 impl Write for Sink {
-    /// All of it, and only then the gate: what is told there can be read in the file.
+    /// Writes the file first, so that every line that the gate receives is already in the file.
     fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
         self.file.write_all(lines)?;
         if self.gate.as_mut().is_some_and(|gate| !gate.pass(lines)) {
@@ -39,18 +40,17 @@ impl Write for Sink {
     }
 }
 
-/// Opens the trace for appending. A last line without an end is cut off: a SIGKILL met the write in
-/// the middle, so nothing that depends on that line has left the node, and the next line must not
-/// be glued to it. What is no regular file (a pipe) is taken as it is.
+/// Opens the trace for appending, and truncates an unterminated last line. Such a line means that
+/// SIGKILL interrupted the write, so nothing that depends on it has left the node, and the next
+/// line must not be joined to it. Pipes and other non-regular files are not truncated.
 ///
 /// # Errors
-/// What the system said.
+/// If the file cannot be opened, read or truncated.
 fn open(path: &Path) -> io::Result<File> {
     let file =
         OpenOptions::new().read(true).append(true).create(true).open(path).or_else(|error| {
             match error.kind() {
-                // A descriptor that is only open for writing, reached by /dev/fd/N, refuses to be
-                // read.
+                // A write-only descriptor reached through /dev/fd/N cannot be opened for reading.
                 io::ErrorKind::PermissionDenied => OpenOptions::new().append(true).open(path),
                 _ => Err(error),
             }
@@ -65,7 +65,7 @@ fn open(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// How many bytes of the file are whole lines.
+/// Returns the offset just past the file's last newline, or 0 if there is none.
 fn end_of_last_line(file: &File, length: u64) -> io::Result<u64> {
     let mut block = [0; 4096];
     let mut end = length;

@@ -1,9 +1,9 @@
-//! Between a client and a node: requests and replies.
+//! The requests and replies exchanged between a client and a node.
 //!
-//! A reply tells a definite failure from an unknown outcome, because a judge needs to know:
-//! `failed` says that the operation certainly did not happen and never will; `unknown` says that it
-//! may have happened, then or later. A client must not send a put again after `unknown` as if it
-//! were the same one: the value would be written twice.
+//! Replies distinguish definite failures from indeterminate outcomes, because checkers depend on
+//! that. `failed` means that the operation did not and never will take effect. `unknown` means that
+//! it may have taken effect or may do so later. After `unknown`, a client must not resend a put as
+//! if it were the same operation, because the value could be written twice.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,106 +13,106 @@ use crate::status::Status;
 use crate::vector::Vector;
 use crate::version::Version;
 
-/// What a client sends.
+/// A request frame from a client to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
     /// Format version of the sender.
     pub v: u32,
-    /// What every request carries.
+    /// Metadata common to all requests.
     pub header: RequestHeader,
-    /// What is asked.
+    /// The requested operation.
     pub body: RequestBody,
 }
 
-/// The header of a request. All but `id` may be left out.
+/// The header of a request. Every field except `id` is optional.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestHeader {
-    /// Chosen by the client, returned with the reply. Should be unique among the open requests of a
-    /// connection.
+    /// Request ID, chosen by the client and echoed in the reply. Should be unique among a
+    /// connection's pending requests.
     pub id: u64,
-    /// The client's Lamport stamp.
+    /// The client's Lamport timestamp.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lamport: Option<u64>,
     /// The client's name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client: Option<Text>,
-    /// The client's own number for this operation.
+    /// The client's sequence number for this operation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seq: Option<u64>,
-    /// The session the operation belongs to: with `client` and `seq` it makes a retry take effect
-    /// once. Raft store only.
+    /// The operation's session. With `client` and `seq`, it gives retries exactly-once semantics.
+    /// Raft store only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<u64>,
-    /// How long the client waits, in ms from the arrival of the request; the node's own limit holds
-    /// if it is shorter.
+    /// The client's timeout, in ms from the request's arrival. The node's own timeout applies if it
+    /// is shorter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<u64>,
 }
 
-/// What is asked. On the wire an object with exactly one of these members.
+/// The operation that a client requests. Encoded as an object with exactly one of these fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", try_from = "RequestMembers")]
 pub enum RequestBody {
     /// Read a key.
     Get {
-        /// The key.
+        /// The key to read.
         key: Text,
     },
     /// Write a key.
     Put {
-        /// The key.
+        /// The key to write.
         key: Text,
-        /// The value.
+        /// The value to write.
         value: Text,
     },
-    /// Write a key if it holds what is expected.
+    /// Compare-and-set: write a key if it holds the expected value.
     Cas {
-        /// The key.
+        /// The key to compare and write.
         key: Text,
-        /// What it must hold; `None`: it must not exist.
+        /// The expected value; `None` means that the key must not exist.
         expect: Option<Text>,
-        /// The value.
+        /// The value to write if the comparison succeeds.
         value: Text,
     },
     /// Remove a key.
     Delete {
-        /// The key.
+        /// The key to remove.
         key: Text,
     },
-    /// Write the key's value with this text at its end.
+    /// Append text to a key's value.
     Append {
-        /// The key.
+        /// The key to append to.
         key: Text,
-        /// The text.
+        /// The text to append.
         value: Text,
     },
-    /// Read and write several keys at once, or none. Raft store only.
+    /// Read and write several keys atomically. Raft store only.
     Transaction {
-        /// What is done, in this order.
+        /// The micro-operations, in execution order.
         parts: Vec<Part>,
     },
-    /// Open a session, whose retried commands take effect once.
+    /// Open a session, in which retried commands take effect only once.
     Session {},
-    /// Change who votes.
+    /// Change the set of voting members.
     Change {
-        /// Members that shall vote; they learn first.
+        /// Members to add as voters; they first catch up as learners.
         add: Vec<Text>,
-        /// Members that shall leave.
+        /// Members to remove.
         remove: Vec<Text>,
     },
-    /// Hand the leadership over.
+    /// Transfer leadership to another member.
     Transfer {
-        /// To this member.
+        /// The member that should become the leader.
         to: Text,
     },
-    /// How is the node?
+    /// Query the node's status.
     Status {},
-    /// Which nodes keep this key?
+    /// Query which nodes store a key.
     Replicas {
-        /// The key.
+        /// The key to look up.
         key: Text,
     },
-    /// A node, not a client, opens this connection; peer frames follow.
+    /// A peer's greeting, which turns the connection into a peer link.
     Hello(super::Greeting),
 }
 
@@ -153,7 +153,7 @@ struct To {
     to: Text,
 }
 
-/// The body as it is parsed: unknown members are skipped, and what remains must be one.
+/// A request body as parsed, before checking that exactly one known field is present.
 #[derive(Deserialize)]
 struct RequestMembers {
     get: Option<KeyOnly>,
@@ -200,19 +200,19 @@ impl TryFrom<RequestMembers> for RequestBody {
     }
 }
 
-/// What a node answers.
+/// A reply frame from a node to a client.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Reply {
     /// Format version of the sender.
     pub v: u32,
-    /// What every reply carries.
+    /// Metadata common to all replies.
     pub header: ReplyHeader,
-    /// The answer.
+    /// The result of the request.
     pub body: Outcome,
 }
 
 impl Reply {
-    /// The reply to request `id`.
+    /// Creates the reply to request `id`, in the current format version.
     pub fn new(id: u64, lamport: u64, node: Text, body: Outcome) -> Reply {
         Reply { v: FORMAT_VERSION, header: ReplyHeader { id, lamport, node }, body }
     }
@@ -221,90 +221,90 @@ impl Reply {
 /// The header of a reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplyHeader {
-    /// The request this answers; 0 if the request's own could not be read.
+    /// ID of the request being answered; 0 if that ID could not be parsed.
     pub id: u64,
-    /// The node's Lamport stamp.
+    /// The node's Lamport timestamp.
     pub lamport: u64,
     /// The node's name.
     pub node: Text,
 }
 
-/// How a request ended. On the wire an object with exactly one of these members.
+/// The result of a request. Encoded as an object with exactly one of these fields.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// A get's answer; both null for a key that was never written.
+    /// The result of a get; both fields are null for a key that was never written.
     Value {
-        /// What the key holds; null, with a version, for a key that was deleted.
+        /// The key's value; null, with a version, if the key was deleted.
         value: Option<Text>,
         /// The version of that value.
         version: Option<Version>,
     },
-    /// A get's answer in the scheme `vector`: everything that no other value replaced. More than
-    /// one where puts were concurrent.
+    /// The result of a get with version vectors: every value that has not been superseded.
+    /// Concurrent puts yield more than one.
     Siblings {
-        /// The values, by version; none for a key that was never written.
+        /// The values in version order; empty for a key that was never written.
         values: Vec<SiblingSeen>,
     },
     /// A put is durable on W replicas; in the Raft store a put, a delete or an append is committed.
     Stored {
-        /// The version the value, or its absence, got.
+        /// The version assigned to the value or deletion.
         version: Version,
     },
-    /// A compare-and-set was decided.
+    /// The result of a compare-and-set.
     Cas {
-        /// Whether the key held what was expected, and now holds the new value.
+        /// Whether the key held the expected value and was updated.
         swapped: bool,
-        /// What it held.
+        /// The key's value before the operation.
         seen: Option<Text>,
-        /// The version of what it holds now; `None` if it does not exist.
+        /// The key's version after the operation; `None` if the key does not exist.
         version: Option<Version>,
     },
-    /// A transaction was decided.
+    /// The result of a transaction.
     Transaction {
-        /// Whether it happened.
+        /// Whether the transaction took effect.
         committed: bool,
-        /// For each part the value that it read, null for a key that does not exist and for a part
-        /// that only writes; empty if the transaction did not happen.
+        /// The value read by each micro-operation; null for a missing key or a write. Empty if the
+        /// transaction aborted.
         seen: Vec<Option<Text>>,
-        /// Its place in the order of all writes.
+        /// The transaction's position in the order of all writes.
         version: Version,
     },
-    /// A session is open.
+    /// A session was opened.
     Session {
-        /// Its number, for the header of its commands.
+        /// The session ID, to be sent in the header of the session's commands.
         id: u64,
     },
-    /// A change of the members is committed.
+    /// A membership change was committed.
     Members {
-        /// Who votes.
+        /// The voting members.
         voters: Vec<Text>,
-        /// Who only receives.
+        /// The non-voting members, which only receive the log.
         learners: Vec<Text>,
     },
-    /// The leadership was handed over.
+    /// Leadership was transferred.
     Transferred {
-        /// The leader now.
+        /// The new leader.
         leader: Text,
     },
-    /// It certainly did not happen.
+    /// The operation definitely did not take effect.
     Failed {
-        /// One word for programs: `no-quorum`, `bad-request`, `frame-too-large`, `too-large`,
+        /// Machine-readable error code: `no-quorum`, `bad-request`, `frame-too-large`, `too-large`,
         /// `overloaded`, `version-exhausted`; in the Raft store also `not-leader`, `transferring`,
         /// `change-refused`.
         kind: Text,
-        /// A sentence for people.
+        /// Human-readable error message.
         message: Text,
-        /// With `not-leader`: the node that leads, if this one knows.
+        /// With `not-leader`, the current leader, if this node knows it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         leader: Option<Text>,
     },
-    /// It may have happened, then or later.
+    /// The operation may have taken effect, or may do so later.
     Unknown {
-        /// One word for programs: `timeout`; in the Raft store also `leader-changed`,
+        /// Machine-readable error code: `timeout`; in the Raft store also `leader-changed`,
         /// `session-expired`.
         kind: Text,
-        /// A sentence for people.
+        /// Human-readable error message.
         message: Text,
     },
     /// The home replicas of a key, in ring order.
@@ -312,28 +312,29 @@ pub enum Outcome {
         /// Names of N nodes.
         nodes: Vec<Text>,
     },
-    /// How the node is.
+    /// The node's status report.
     Status(Box<Status>),
 }
 
-/// One of several values of a key.
+/// One of the concurrent values of a key, as returned to a client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SiblingSeen {
     /// The value; null where the key was deleted.
     pub value: Option<Text>,
-    /// Its version.
+    /// The version of the value.
     pub version: Version,
-    /// What its write had seen, itself included: which other writes it replaces.
+    /// The write's version vector, including the write itself; it determines which writes are
+    /// superseded.
     pub vector: Vector,
 }
 
 impl Outcome {
-    /// A definite failure.
+    /// Creates a definite failure with the error code `kind`.
     pub fn failed(kind: &str, message: impl AsRef<str>) -> Outcome {
         Outcome::Failed { kind: kind.into(), message: message.as_ref().into(), leader: None }
     }
 
-    /// A definite failure, because another node leads.
+    /// Creates a `not-leader` failure, which names the leader if it is known.
     pub fn not_leader(leader: Option<Text>) -> Outcome {
         let message = match &leader {
             Some(leader) => format!("this node is not the leader; send the request to `{leader}`"),
@@ -346,7 +347,7 @@ impl Outcome {
         Outcome::Failed { kind: "not-leader".into(), message: message.into(), leader }
     }
 
-    /// An outcome that nobody knows.
+    /// Creates an indeterminate result with the error code `kind`.
     pub fn unknown(kind: &str, message: impl AsRef<str>) -> Outcome {
         Outcome::Unknown { kind: kind.into(), message: message.as_ref().into() }
     }

@@ -1,9 +1,8 @@
-//! Between two nodes: a greeting, a heartbeat, and the core's own messages.
+//! The frames exchanged between two nodes: the greeting, heartbeats and the core's messages.
 //!
-//! The side that dials greets with the request `hello`; the other answers `welcome`. After that
-//! both sides may send, and the dialer pings: a link on which nothing is heard is replaced,
-//! whatever the kernel thinks of it (after a partition TCP may wait many seconds before it sends
-//! again).
+//! The dialling node sends the request `hello`, and the other node responds with `welcome`. Both
+//! can then send, and the dialler pings. A silent link is replaced regardless of its TCP state,
+//! because after a partition TCP can wait many seconds before it retransmits.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -11,50 +10,50 @@ use serde::{Deserialize, Serialize};
 use super::{Empty, FORMAT_VERSION};
 use crate::members::Text;
 
-/// What a core's messages must be able to do: travel as JSON.
+/// The bounds on a core's message type: chiefly, that it can be sent as JSON.
 pub trait PeerMessage: Clone + std::fmt::Debug + Serialize + DeserializeOwned + 'static {}
 
 impl<M: Clone + std::fmt::Debug + Serialize + DeserializeOwned + 'static> PeerMessage for M {}
 
-/// Who is at the other end of a link, and how it was started.
+/// The handshake message that identifies a node and its configuration to a peer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Greeting {
     /// Name of the sender.
     pub node: Text,
-    /// Which life of the sender.
+    /// The sender's incarnation number.
     pub incarnation: u64,
-    /// Checksum over what all nodes must agree on (mode, members, ring, N). Nodes that place keys
-    /// differently must not talk.
+    /// Checksum of the settings that all nodes must share (mode, members, ring, N). Nodes that
+    /// place keys differently must not communicate.
     pub layout: u32,
 }
 
-/// A payload on a link between nodes.
+/// The payload of a frame on a peer link.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerFrame<M> {
     /// Format version of the sender.
     pub v: u32,
-    /// What every frame carries.
+    /// Metadata common to all peer frames.
     pub header: PeerHeader,
-    /// The message.
+    /// A control message or a message of the core.
     pub body: PeerBody<M>,
 }
 
 impl<M> PeerFrame<M> {
-    /// A frame with a stamp.
+    /// Creates a frame in the current format version, with the given Lamport timestamp.
     pub fn new(lamport: u64, body: PeerBody<M>) -> PeerFrame<M> {
         PeerFrame { v: FORMAT_VERSION, header: PeerHeader { lamport }, body }
     }
 }
 
-/// The header between nodes.
+/// The header of a peer frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerHeader {
-    /// The sender's Lamport stamp.
+    /// The sender's Lamport timestamp.
     #[serde(default)]
     pub lamport: u64,
 }
 
-/// The body between nodes. On the wire an object with one of these members.
+/// The body of a peer frame. Encoded as an object with one of these fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(
     rename_all = "snake_case",
@@ -62,17 +61,17 @@ pub struct PeerHeader {
     bound(deserialize = "M: Deserialize<'de>")
 )]
 pub enum PeerBody<M> {
-    /// The answer to `hello`: the link is up.
+    /// Accepts a `hello`: the link is established.
     Welcome(Greeting),
-    /// The answer to `hello` from a node that will not talk, with the reason.
+    /// Rejects a `hello`, with the reason.
     Refused(Text),
-    /// Are you there?
+    /// A heartbeat request.
     Ping {},
-    /// Yes.
+    /// A heartbeat response.
     Pong {},
-    /// A message of the core.
+    /// A protocol message between the two cores.
     Message(M),
-    /// A kind that this version does not know. Skipped, so that a newer peer can be talked to.
+    /// A message type unknown to this version. It is ignored, for compatibility with newer peers.
     Other {},
 }
 

@@ -1,48 +1,48 @@
-//! A transaction as clients ask for it and as it stands in the log.
+//! The micro-operations of a transaction, as sent by clients and stored in the Raft log.
 
 use serde::{Deserialize, Serialize};
 
 use crate::members::Text;
 
-/// One part of a transaction. On the wire an object with exactly one of these members.
+/// One micro-operation of a transaction. Encoded as an object with exactly one of these fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Part {
     /// Read a key.
     Get {
-        /// The key.
+        /// The key to read.
         key: Text,
     },
     /// Write a key.
     Put {
-        /// The key.
+        /// The key to write.
         key: Text,
-        /// The value.
+        /// The value to write.
         value: Text,
     },
-    /// Write the key's value with this text at its end.
+    /// Append text to a key's value.
     Append {
-        /// The key.
+        /// The key to append to.
         key: Text,
-        /// The text.
+        /// The text to append.
         value: Text,
     },
-    /// Add to the number that the key holds. If it would fall below 0, or the key holds something
-    /// else, nothing of the transaction happens.
+    /// Add to the key's integer value. The transaction aborts if the result would be negative or
+    /// the value is not an integer.
     Add {
-        /// The key.
+        /// The key to add to.
         key: Text,
-        /// What is added; may be below 0.
+        /// The amount to add; can be negative.
         amount: i64,
-        /// What the number is where the key does not exist.
+        /// The initial value to assume if the key does not exist.
         #[serde(default)]
         opening: i64,
     },
 }
 
 impl Part {
-    /// The key acted on.
+    /// Returns the key that this micro-operation reads or writes.
     pub fn key(&self) -> &Text {
         match self {
             Part::Get { key }
@@ -52,7 +52,7 @@ impl Part {
         }
     }
 
-    /// Whether it only asks.
+    /// Returns whether this micro-operation is a read.
     pub fn reads(&self) -> bool {
         matches!(self, Part::Get { .. })
     }

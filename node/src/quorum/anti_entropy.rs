@@ -1,14 +1,14 @@
-//! Anti-entropy: home replicas compare what they hold and send each other what is missing (Demers
-//! et al., PODC 1987).
+//! Anti-entropy: home replicas compare their data and send each other what is missing (Demers et
+//! al., PODC 1987).
 //!
-//! A node turns to its peers one after another. It tells the peer its versions of the next keys
-//! that both keep; the peer sends what it has beyond that, and asks for what it lacks. What is sent
-//! is a `Write` as any put's: it spreads what is durable somewhere already, which a put's own
-//! messages might have done late, so nothing can be read that could not be read anyway, and nothing
-//! counts towards anybody's W.
+//! A node contacts its peers round-robin. It sends its versions for the next range of keys that
+//! both replicate. The peer sends the values that it has in addition, and requests those that it
+//! lacks. Repairs are ordinary `Write` messages. They spread only values that are already durable
+//! somewhere, as a delayed message of the original put could have done, so they make no new outcome
+//! possible and never count towards W.
 //!
-//! A range of keys is compared at a time, not a tree of hashes: keys number in the thousands here,
-//! and a version is about as long as a hash.
+//! Key ranges are compared directly, without a Merkle tree: there are only thousands of keys, and a
+//! version is about as long as a hash.
 
 use std::collections::BTreeMap;
 
@@ -18,35 +18,35 @@ use super::replica::Replica;
 use crate::members::{NodeIndex, Text};
 use crate::version::Version;
 
-/// Keys looked at for one message at most.
+/// Maximum number of keys scanned for one comparison.
 const KEYS_MAX: usize = 1024;
 
-/// Bytes of keys and versions in one message, about: far below the bound of a frame even with one
-/// more key of the longest kind.
+/// Approximate limit on the keys and versions in one message. It stays far below the frame limit,
+/// even with one more key of maximum length.
 const BYTES_MAX: usize = 128 << 10;
 
-/// Bytes of a version on the wire, about.
+/// Approximate encoded size of a version.
 const VERSION_BYTES: usize = 100;
 
-/// Where a node is in its rounds.
+/// A node's anti-entropy schedule, and its position in the key space for each peer.
 #[derive(Debug)]
 pub(super) struct AntiEntropy {
-    /// Time between two comparisons, in ns; 0 for none.
+    /// Interval between comparisons, in ns; 0 disables them.
     interval_ns: u64,
-    /// When the next is due.
+    /// Monotonic time at which the next comparison is due.
     next_ns: u64,
     peers: Vec<NodeIndex>,
     turn: usize,
-    /// For each peer, behind which key the next comparison begins.
+    /// For each peer, the key after which the next comparison starts.
     cursors: BTreeMap<NodeIndex, Text>,
 }
 
-/// What a comparison showed.
+/// The keys on which two replicas differ.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Difference {
-    /// Keys of which we hold something that the peer did not name.
+    /// Keys for which this node has a version that the peer lacks.
     pub(super) send: Vec<Text>,
-    /// Keys of which the peer named something that we do not hold.
+    /// Keys for which the peer has a version that this node lacks.
     pub(super) want: Vec<Text>,
 }
 
@@ -55,7 +55,7 @@ impl AntiEntropy {
         AntiEntropy { interval_ns, next_ns: 0, peers, turn: 0, cursors: BTreeMap::new() }
     }
 
-    /// The life begins: the first comparison is one interval away.
+    /// Schedules the first comparison one interval after `mono_ns`.
     pub(super) fn start(&mut self, mono_ns: u64) {
         self.next_ns = mono_ns.saturating_add(self.interval_ns);
     }
@@ -64,7 +64,8 @@ impl AntiEntropy {
         (self.interval_ns > 0 && !self.peers.is_empty()).then_some(self.next_ns)
     }
 
-    /// The next comparison, if it is due. `shares` says whether a key is kept by that peer, too.
+    /// Returns the peer and message of the next comparison, if one is due. `is_shared` returns
+    /// whether a peer also replicates a key.
     pub(super) fn next(
         &mut self,
         mono_ns: u64,
@@ -90,7 +91,7 @@ impl AntiEntropy {
                 held.push((key.clone(), versions));
             }
         }
-        // Where nothing follows, the range is open, so that the peer tells of keys behind our last
+        // If no key follows, leave the range open, so that the peer also covers keys after our last
         // one.
         let until = last.filter(|last| replica.behind(Some(last)).next().is_some());
         if let Some(until) = &until {
@@ -100,7 +101,7 @@ impl AntiEntropy {
     }
 }
 
-/// Compares what a peer told with what is held here.
+/// Compares a peer's versions for a key range with those of the local replica.
 pub(super) fn compare(
     replica: &Replica,
     (after, until): (Option<&Text>, Option<&Text>),
@@ -126,8 +127,8 @@ pub(super) fn compare(
     difference
 }
 
-/// Whether a cell has what these versions are not. With vectors it may be replaced by one of them;
-/// then the peer answers that it is covered.
+/// Returns whether `cell` has a version that the peer lacks. With version vectors the peer may hold
+/// a superseding one, in which case it just acknowledges the repair.
 fn has_more(cell: &Cell, theirs: &[Version]) -> bool {
     let is_ordered = cell.iter().all(|stored| stored.vector.is_empty());
     match (cell.newest(), theirs.iter().max()) {
@@ -136,7 +137,7 @@ fn has_more(cell: &Cell, theirs: &[Version]) -> bool {
     }
 }
 
-/// Whether these versions are something that a cell is not.
+/// Returns whether the peer has a version that the local `cell` lacks.
 fn lacks(cell: Option<&Cell>, theirs: &[Version]) -> bool {
     let Some(cell) = cell.filter(|cell| !cell.is_empty()) else {
         return !theirs.is_empty();

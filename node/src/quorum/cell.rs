@@ -1,32 +1,33 @@
-//! What a replica keeps of one key: the values that no other one replaced.
+//! A replica's state for one key: the set of values that have not been superseded.
 //!
-//! In schemes that order all writes this is at most one, the newest. With version vectors
-//! concurrent writes are siblings, kept side by side until a write that has seen them replaces
-//! them. Merging is commutative, associative and idempotent, so replicas that have seen the same
-//! writes hold the same, in whatever order they came.
+//! With totally ordered versions the set holds at most the newest value. With version vectors,
+//! concurrent writes are kept as siblings until a write that has seen them supersedes them. Merging
+//! is commutative, associative and idempotent, so replicas that received the same writes in any
+//! order hold the same set.
 
 use crate::members::Text;
 use crate::vector::Vector;
 use crate::version::Version;
 
-/// Siblings at most. A put replaces everything a majority held when it was asked, so there are as
-/// many siblings as puts at one time; beyond this a replica takes no more of them, and their puts
-/// are not acknowledged by it.
+/// Maximum number of siblings per key. A put supersedes everything that a majority held when it
+/// began, so siblings come only from concurrent puts. At the limit, a replica neither stores nor
+/// acknowledges further siblings.
 pub(super) const SIBLINGS_MAX: usize = 64;
 
 /// A value with its version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stored {
-    /// The version.
+    /// The version that the write's coordinator assigned.
     pub version: Version,
-    /// The value; `None` for a tombstone, which says that the key was deleted.
+    /// The value; `None` for a tombstone, which marks the key as deleted.
     pub value: Option<Text>,
-    /// What its write had seen, itself included; empty where versions order all writes.
+    /// The write's version vector, including the write itself; empty if versions are totally
+    /// ordered.
     pub vector: Vector,
 }
 
 impl Stored {
-    /// Whether this is `other` or replaces it.
+    /// Returns whether this value equals or supersedes `other`.
     pub fn covers(&self, other: &Stored) -> bool {
         if self.vector.is_empty() || other.vector.is_empty() {
             self.version >= other.version
@@ -35,54 +36,53 @@ impl Stored {
         }
     }
 
-    /// Bytes of the value.
+    /// Returns the value's length in bytes; 0 for a tombstone.
     pub(super) fn byte_count(&self) -> usize {
         self.value.as_ref().map_or(0, |value| value.len())
     }
 }
 
-/// The siblings of one key, by version. Empty: nothing is known of the key.
+/// The concurrent values of one key, sorted by version; empty if the key is unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cell(Vec<Stored>);
 
 impl Cell {
-    /// A cell of one.
     pub(super) fn of(stored: Stored) -> Cell {
         Cell(vec![stored])
     }
 
-    /// True if nothing is held.
+    /// Returns whether the set holds neither a value nor a tombstone.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The siblings, by version.
+    /// Returns the siblings in ascending version order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Stored> {
         self.0.iter()
     }
 
-    /// How many siblings there are.
     pub(super) fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// The sibling with the largest version. Since a write's counter is larger than those it has
-    /// seen, nothing replaces it.
+    /// Returns the sibling with the highest version. No other sibling can supersede it, because a
+    /// write's counter exceeds every counter that it has seen.
     pub fn newest(&self) -> Option<&Stored> {
         self.0.last()
     }
 
-    /// Whether this value, or one that replaces it, is held.
+    /// Returns whether the set holds `stored` or a value that supersedes it.
     pub(super) fn covers(&self, stored: &Stored) -> bool {
         self.0.iter().any(|held| held.covers(stored))
     }
 
-    /// Whether all of `other` is covered.
+    /// Returns whether the set covers every sibling of `other`.
     pub(super) fn covers_all(&self, other: &Cell) -> bool {
         other.iter().all(|stored| self.covers(stored))
     }
 
-    /// Takes a value unless it is covered; what it replaces goes. True if it was taken.
+    /// Inserts `stored` and removes the siblings that it supersedes. Returns false, without a
+    /// change, if `stored` is already covered.
     pub(super) fn merge(&mut self, stored: Stored) -> bool {
         if self.covers(&stored) {
             return false;
@@ -93,19 +93,19 @@ impl Cell {
         true
     }
 
-    /// Takes all of `other`.
+    /// Merges every sibling of `other` into this set.
     pub(super) fn merge_all(&mut self, other: &Cell) {
         for stored in other.iter() {
             self.merge(stored.clone());
         }
     }
 
-    /// The versions, ascending.
+    /// Returns the siblings' versions in ascending order.
     pub(super) fn versions(&self) -> Vec<Version> {
         self.0.iter().map(|stored| stored.version.clone()).collect()
     }
 
-    /// The tombstone, if that is all there is.
+    /// Returns the tombstone if it is the only sibling.
     pub(super) fn tombstone(&self) -> Option<&Stored> {
         match self.0.as_slice() {
             [only] if only.value.is_none() => Some(only),
@@ -113,7 +113,7 @@ impl Cell {
         }
     }
 
-    /// A checksum over the versions and values.
+    /// Returns a CRC-32 of the versions and values, for digest reads.
     pub(super) fn checksum(&self) -> u32 {
         let mut hasher = crc32fast::Hasher::new();
         for Stored { version, value, .. } in &self.0 {
@@ -130,7 +130,7 @@ impl Cell {
         hasher.finalize()
     }
 
-    /// Bytes of the values.
+    /// Returns the total length of the values in bytes.
     pub(super) fn byte_count(&self) -> usize {
         self.0.iter().map(Stored::byte_count).sum()
     }
@@ -140,7 +140,7 @@ impl Cell {
 pub(super) mod tests {
     use super::*;
 
-    /// A value of a scheme that orders all writes.
+    /// Returns a test value without a version vector.
     pub(in crate::quorum) fn plain(counter: u64) -> Stored {
         Stored {
             version: version(counter, "n1", counter),
@@ -153,7 +153,7 @@ pub(super) mod tests {
         Version { counter, node: node.into(), incarnation: 1, sequence }
     }
 
-    /// A write of `node` that had seen `seen`.
+    /// Returns a test value whose version vector covers `seen`.
     fn vectored(counter: u64, node: &str, sequence: u64, seen: &[&Stored]) -> Stored {
         let version = version(counter, node, sequence);
         let mut vector = Vector::default();

@@ -1,4 +1,4 @@
-//! What a quorum node is started with.
+//! The configuration of a quorum node.
 
 use crate::bugs::Planted;
 use crate::members::{Members, NodeIndex, Text};
@@ -22,7 +22,7 @@ pub enum VersionScheme {
 }
 
 impl VersionScheme {
-    /// The name on the command line and in the trace.
+    /// Returns the scheme's name as used on the command line and in the trace.
     pub fn name(self) -> &'static str {
         match self {
             VersionScheme::Quorum => "quorum",
@@ -48,7 +48,7 @@ pub enum Reaping {
 }
 
 impl Reaping {
-    /// The name on the command line and in the trace.
+    /// Returns the policy's name as used on the command line and in the trace.
     pub fn name(self) -> &'static str {
         match self {
             Reaping::Safe => "safe",
@@ -58,34 +58,34 @@ impl Reaping {
     }
 }
 
-/// What a node does for its keys beside answering.
+/// Settings for background maintenance: anti-entropy, hinted handoff and tombstone purging.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Upkeep {
-    /// Time between two comparisons with another node, in ms; 0 for none.
+    /// Interval between anti-entropy comparisons, in ms; 0 disables them.
     pub anti_entropy_ms: u64,
-    /// Whether a coordinator keeps what a home replica did not acknowledge, and sends it later.
+    /// Enables hinted handoff: a coordinator stores unacknowledged writes and resends them later.
     pub hints: bool,
-    /// When tombstones go.
+    /// The rule for purging tombstones.
     pub reaping: Reaping,
-    /// How old a tombstone is before anybody thinks of reaping it, in ms.
+    /// Minimum age of a tombstone before it can be purged, in ms.
     pub reap_after_ms: u64,
 }
 
 impl Default for Upkeep {
-    /// All of it. Half a second between comparisons: with four peers each is met every two seconds,
-    /// at the price of one message of a few kB per comparison. Two seconds before a tombstone is
-    /// looked at: longer than an operation takes to end, so that the reaper seldom waits for one.
+    /// Enables all maintenance. With comparisons every 500 ms, each of four peers is contacted
+    /// every two seconds, at a cost of one message of a few kB each. Tombstones wait two seconds,
+    /// which exceeds the duration of an operation, so the reaper rarely has to wait for one.
     fn default() -> Upkeep {
         Upkeep { anti_entropy_ms: 500, hints: true, reaping: Reaping::Safe, reap_after_ms: 2000 }
     }
 }
 
-/// The parameters of a quorum core. Made by hand, then checked by [`QuorumConfig::check`].
+/// The parameters of a quorum core. Validate them with [`QuorumConfig::check`] before use.
 #[derive(Clone, Debug)]
 pub struct QuorumConfig {
-    /// All members.
+    /// All cluster members, including this node.
     pub members: Members,
-    /// This node.
+    /// This node's index among the members.
     pub me: NodeIndex,
     /// Replicas per key (N).
     pub n: usize,
@@ -93,37 +93,37 @@ pub struct QuorumConfig {
     pub r: usize,
     /// Durable acknowledgements a put or a write-back waits for (W).
     pub w: usize,
-    /// Whether a get makes what it returns durable on W replicas first.
+    /// Whether a get makes its result durable on W replicas before returning it.
     pub write_back: bool,
-    /// Where versions come from.
+    /// The scheme that assigns versions to writes.
     pub versions: VersionScheme,
-    /// With hybrid clocks: whether a put asks a majority for their versions first, as in the scheme
-    /// `quorum`.
+    /// With hybrid logical clocks, whether a put first reads versions from a majority, as the
+    /// `quorum` scheme does.
     pub version_read: bool,
-    /// Added to the wall clock when versions come from it, in ms.
+    /// Offset added to the wall clock for clock-based versions, in ms.
     pub clock_offset_ms: i64,
     /// Whether a get asks one replica for the value and the others for digests.
     pub digest_reads: bool,
-    /// What is done beside answering.
+    /// The settings for background maintenance.
     pub upkeep: Upkeep,
-    /// Points per member on the ring.
+    /// Virtual nodes per member on the hash ring.
     pub vnodes: u16,
-    /// The failure domain of each member, in the order of the members; empty: replicas go wherever
-    /// the ring puts them.
+    /// The failure domain of each member, in member order. If empty, the ring alone places
+    /// replicas.
     pub domains: Vec<Text>,
-    /// After how long an unanswered call to a replica is sent again, in ms.
+    /// Timeout after which a request to a replica is resent, in ms.
     pub call_timeout_ms: u64,
-    /// After how long an operation ends without success, in ms.
+    /// Timeout for a client operation, in ms.
     pub op_timeout_ms: u64,
-    /// The planted bug that is switched on.
+    /// The enabled planted bug, if any.
     pub planted: Planted,
 }
 
 impl QuorumConfig {
-    /// Whether the numbers fit together.
+    /// Checks that the parameters are in range and consistent.
     ///
     /// # Errors
-    /// A sentence for the user that names the option and its value.
+    /// A message for the user that names the option and its value.
     pub fn check(&self) -> Result<(), String> {
         let members = self.members.count();
         if self.n == 0 || self.n > members {
@@ -160,7 +160,7 @@ impl QuorumConfig {
         Ok(())
     }
 
-    /// Whether a put asks replicas for their versions first.
+    /// Returns whether a put first reads the current versions from the replicas.
     pub fn asks_replicas(&self) -> bool {
         match self.versions {
             VersionScheme::Quorum | VersionScheme::Vector => true,
@@ -169,24 +169,24 @@ impl QuorumConfig {
         }
     }
 
-    /// The fewest replicas of N that any two such groups share: floor(N/2) + 1.
+    /// Returns the size of a majority of the N replicas: floor(N/2) + 1.
     pub fn majority(&self) -> usize {
         self.n / 2 + 1
     }
 
-    /// From how many replies with the newest version a get needs no write-back.
+    /// Returns how many replies must carry the newest version for a get to skip its write-back.
     ///
-    /// Every later get (R replies) and every later put (whose version read takes a majority) must
-    /// meet one of the holders, so `N - min(R, majority) + 1`. The well-known `N - R + 1` looks
-    /// only at gets. With N=5 and R=4 that is 2 holders, and a later put that reads versions from
-    /// the 3 others takes a smaller version than the one already returned: its value is lost behind
-    /// an older one.
+    /// Every later get (R replies) and every later put (whose version read needs a majority) must
+    /// reach one of these replicas, which gives `N - min(R, majority) + 1`. The well-known
+    /// `N - R + 1` considers only gets. With N=5 and R=4 it allows 2 holders. A later put could
+    /// then read versions from the other 3 replicas and pick a lower version than the one already
+    /// returned, so its value would be lost.
     pub fn holders_enough(&self) -> usize {
         self.n - self.r.min(self.majority()) + 1
     }
 
-    /// A checksum over what all nodes of a cluster must agree on: where keys are placed, and
-    /// whether values have vectors. R, W and the rest concern only the coordinator.
+    /// Returns a checksum of the settings that all nodes must share: key placement, and whether
+    /// version vectors are used. R, W and the other settings affect only the coordinator.
     pub fn layout(&self) -> u32 {
         let names: Vec<&str> = self.members.names().iter().map(AsRef::as_ref).collect();
         let mut text =
@@ -201,7 +201,7 @@ impl QuorumConfig {
         crc32fast::hash(text.as_bytes())
     }
 
-    /// The only node of a cluster of one, with every default: what tests and tools begin with.
+    /// Returns the default configuration of a single-node cluster, as a base for tests and tools.
     pub fn of_one() -> QuorumConfig {
         QuorumConfig {
             members: Members::new(["n1"]).expect("`n1` is a name"),

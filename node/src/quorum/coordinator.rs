@@ -1,9 +1,9 @@
-//! The coordinator: operations that are open at this node, from the client's request to the reply.
+//! The coordinator, which tracks this node's pending client operations from request to reply.
 //!
-//! The rules of an operation are in `put` and `get`; here they meet replicas' answers, deadlines
-//! and the trace. A put that was answered before all home replicas acknowledged it stays here as a
-//! [`Trail`] for one call timeout: most of them come a moment later, and what then is missing
-//! becomes a hint.
+//! The protocol of each operation is in `put` and `get`; this module adds replica responses,
+//! deadlines and tracing. A put that is answered before all home replicas have acknowledged it is
+//! kept as a [`LingeringPut`] for one call timeout. Most acknowledgements arrive shortly
+//! afterwards, and those that are still missing become hints.
 
 mod ending;
 
@@ -22,46 +22,48 @@ use crate::members::{NodeIndex, Text};
 use crate::message::{Outcome, RequestHeader};
 use crate::trace::{ReplySeen, TraceEvent, value_id};
 
-/// Open operations at most. A client that waits for its answers has one; thousands mean that
-/// answers do not come.
+/// Maximum number of pending operations. A synchronous client has one, so thousands mean that
+/// operations are not completing.
 const OPEN_MAX: usize = 8192;
 
-/// Bytes of keys and values in open operations at most.
+/// Maximum total size of the keys and values in pending operations.
 const OPEN_BYTES_MAX: usize = 128 << 20;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// The open operations of one life of a node.
+/// Coordinates the client operations of one incarnation of a node.
 #[derive(Debug)]
 pub(super) struct Coordinator {
     config: QuorumConfig,
     incarnation: u64,
     pub(super) versions: VersionSource,
-    /// Boxed, as each answer takes its operation out and puts it back.
+    /// Pending operations by number. Boxed, because each response removes and reinserts its
+    /// operation.
     open: BTreeMap<u64, Box<Open>>,
     open_bytes: usize,
     trails: BTreeMap<u64, Trail>,
     trail_bytes: usize,
-    /// (when, operation): its deadline, the end of its present calls, or that of its trail.
+    /// Timers as (time, operation number): operation deadlines, call timeouts and expiries of
+    /// lingering puts.
     agenda: BTreeSet<(u64, u64)>,
-    /// Puts that wait for the hybrid clock.
+    /// Puts that are waiting for the hybrid clock to issue a version.
     parked: BTreeSet<u64>,
     last_op: u64,
-    /// What home replicas did not acknowledge, for the core to take.
+    /// Writes that home replicas did not acknowledge; the core turns them into hints.
     unacknowledged: Vec<(NodeIndex, Text, Stored)>,
 }
 
 #[derive(Debug)]
 struct Open {
     client: ClientRef,
-    /// When the request came.
+    /// Monotonic time at which the request arrived.
     begun_ns: u64,
-    /// When the operation ends without success.
+    /// Monotonic time at which the operation times out.
     deadline_ns: u64,
     timeout_ms: u64,
-    /// Its place in the agenda.
+    /// The time of the operation's entry in `timers`.
     wake_ns: u64,
-    /// As the trace names it.
+    /// The operation's name in the trace.
     name: Text,
     work: Work,
 }
@@ -88,25 +90,26 @@ impl Coordinator {
         self.open.len()
     }
 
-    /// When [`Coordinator::keep_time`] has something to do.
+    /// Returns the time at which [`Coordinator::handle_timers`] next has work to do.
     pub(super) fn wake_at_ns(&self, now: Now) -> Option<u64> {
         let rest = self.versions.clock.rest_ends_ns(self.versions.wall_ns(now), now.mono_ns);
         let rest = rest.filter(|_| !self.parked.is_empty());
         self.agenda.first().map(|(at_ns, _)| *at_ns).into_iter().chain(rest).min()
     }
 
-    /// A number for an operation that sends something.
+    /// Allocates an operation ID for a background write or a reaping attempt.
     pub(super) fn next_op(&mut self) -> OpId {
         self.last_op += 1;
         self.op_id(self.last_op)
     }
 
-    /// The operation begun last.
+    /// Returns the most recently allocated operation ID.
     pub(super) fn last(&self) -> OpId {
         self.op_id(self.last_op)
     }
 
-    /// All operations up to this one have ended, if those of pushes up to `first_push` have.
+    /// Returns the highest ID up to which all operations have finished. `first_push` is the number
+    /// of the oldest pending background write.
     pub(super) fn closed(&self, first_push: Option<u64>) -> OpId {
         let first_open = self.open.first_key_value().map(|(number, _)| *number);
         let first_trail = self.trails.first_key_value().map(|(number, _)| *number);
@@ -114,12 +117,13 @@ impl Coordinator {
         self.op_id(first.map_or(self.last_op, |first| first - 1))
     }
 
-    /// What home replicas did not acknowledge since this was asked last.
+    /// Removes and returns the writes that home replicas did not acknowledge.
     pub(super) fn take_unacknowledged(&mut self) -> Vec<(NodeIndex, Text, Stored)> {
         std::mem::take(&mut self.unacknowledged)
     }
 
-    /// Opens an operation and makes its first calls.
+    /// Starts a client operation and sends its first requests, or rejects it if the node is
+    /// overloaded.
     pub(super) fn begin(
         &mut self,
         now: Now,
@@ -147,7 +151,7 @@ impl Coordinator {
         }
     }
 
-    /// Sends an operation's outstanding calls and keeps it until they are answered or time is up.
+    /// Sends an operation's outstanding requests to the replicas and restarts its timer.
     fn call(&mut self, now: Now, number: u64, open: Box<Open>, out: &mut Outgoing<'_>) {
         for (home, message) in open.work.calls(self.op_id(number)) {
             out.send(home, message);
@@ -155,7 +159,8 @@ impl Coordinator {
         self.wait(now, number, open);
     }
 
-    /// Keeps an operation until its calls are answered or time is up.
+    /// Stores an operation as pending, with a timer for its call timeout or its deadline, whichever
+    /// is earlier.
     fn wait(&mut self, now: Now, number: u64, mut open: Box<Open>) {
         self.agenda.remove(&(open.wake_ns, number));
         let call_ends_ns =
@@ -165,8 +170,8 @@ impl Coordinator {
         self.open.insert(number, open);
     }
 
-    /// A link was made: what was sent to this peer before may be lost, so the calls it has not
-    /// answered are made again, with the same content.
+    /// Resends the unanswered requests to a reconnected `peer`, because the earlier ones may have
+    /// been lost.
     pub(super) fn call_again(&mut self, peer: NodeIndex, out: &mut Outgoing<'_>) {
         for (number, open) in &self.open {
             if self.parked.contains(number) {
@@ -179,7 +184,7 @@ impl Coordinator {
         }
     }
 
-    /// A replica told what it holds.
+    /// Handles a replica's response to a read or version read.
     pub(super) fn on_read_reply(
         &mut self,
         now: Now,
@@ -209,7 +214,7 @@ impl Coordinator {
         }
     }
 
-    /// Gives a put its version and sends the value, or lets it wait for the clock.
+    /// Assigns a version to a put and sends the value, or parks the put until the clock is ready.
     fn assign(&mut self, now: Now, number: u64, mut open: Box<Open>, out: &mut Outgoing<'_>) {
         let Work::Put(put) = &mut open.work else { return };
         let seen = put.seen();
@@ -243,7 +248,7 @@ impl Coordinator {
         }
     }
 
-    /// The clock may have come so far that puts need not wait any more.
+    /// Retries version assignment for the puts that are waiting for the hybrid clock.
     pub(super) fn try_parked(&mut self, now: Now, out: &mut Outgoing<'_>) {
         for number in std::mem::take(&mut self.parked) {
             if let Some(open) = self.open.remove(&number) {
@@ -252,7 +257,7 @@ impl Coordinator {
         }
     }
 
-    /// Enough replies are there: return what they hold, or make it durable on W replicas first.
+    /// Handles a get that has R replies: returns its result, or first writes it back to W replicas.
     fn decide_get(&mut self, now: Now, number: u64, mut open: Box<Open>, out: &mut Outgoing<'_>) {
         let op = open.name.clone();
         let Work::Get(get) = &mut open.work else { return };
@@ -281,9 +286,9 @@ impl Coordinator {
             return self.finish_get(now, number, open, out);
         }
         get.write_back();
-        // Replicas that replied with the version hold it durably and count. Where that alone
-        // reaches W, the setting is unsound anyway (W + majority <= N or R + W <= N); the others
-        // are still told.
+        // Replicas that replied with the version hold it durably and count towards W. If they alone
+        // reach W, the configuration is unsound anyway (W + majority <= N or R + W <= N), but the
+        // other replicas still get the write-back.
         let is_done = holders >= self.config.w || self.config.planted.has(Bug::Q04);
         self.call(now, number, open, out);
         if is_done && let Some(open) = self.open.remove(&number) {
@@ -300,8 +305,8 @@ impl Coordinator {
         }
     }
 
-    /// A replica holds what the operation sent, or what replaces it, durably. False if it is no
-    /// operation of a client.
+    /// Handles a replica's acknowledgement that it durably holds the write or a superseding one.
+    /// Returns false if `op` is not a pending or lingering client operation.
     pub(super) fn on_write_reply(
         &mut self,
         now: Now,
@@ -336,8 +341,8 @@ impl Coordinator {
         true
     }
 
-    /// Ends operations whose deadline passed, makes the unanswered calls of others again, and makes
-    /// hints of what trails were left with.
+    /// Fails operations that are past their deadline, resends timed-out requests, and turns expired
+    /// lingering puts into hints.
     pub(super) fn keep_time(&mut self, now: Now, out: &mut Outgoing<'_>) {
         while let Some((at_ns, number)) =
             self.agenda.first().copied().filter(|(at_ns, _)| *at_ns <= now.mono_ns)
@@ -376,7 +381,7 @@ impl Coordinator {
         }
     }
 
-    /// Q08: keeps hints for the home replicas that are silent, and counts each as the replica's
+    /// Planted bug Q08: stores hints for unresponsive home replicas and counts each hint as an
     /// acknowledgement.
     fn count_hints(&mut self, open: &mut Open) -> Option<Outcome> {
         let Work::Put(put) = &mut open.work else { return None };
@@ -387,8 +392,8 @@ impl Coordinator {
         put.version().filter(|_| is_done).cloned().map(|version| Outcome::Stored { version })
     }
 
-    /// Takes an open operation of this life out; an answer to another life, or to a closed
-    /// operation, finds none.
+    /// Removes and returns a pending operation; `None` if it has finished or belongs to another
+    /// incarnation.
     fn take(&mut self, op: OpId) -> Option<Box<Open>> {
         if op.incarnation != self.incarnation {
             return None;

@@ -1,4 +1,5 @@
-//! The quorum core: coordinator, replica and upkeep of one node behind the events of a driver.
+//! The quorum store's core, which dispatches the driver's events to the node's coordinator, replica
+//! and background maintenance.
 
 mod upkeep;
 
@@ -28,7 +29,7 @@ use crate::trace::{TraceEvent, value_id};
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// One node of the quorum store.
+/// The state machine of one node of the quorum store.
 #[derive(Debug)]
 pub struct QuorumCore {
     config: QuorumConfig,
@@ -40,11 +41,11 @@ pub struct QuorumCore {
     pushes: Pushes,
     anti_entropy: AntiEntropy,
     reaper: Reaper,
-    /// When hints are sent to everybody again, on the monotonic clock in ns.
+    /// Monotonic time, in ns, at which hints are next resent to all peers.
     hints_due_ns: u64,
     /// The time of the last step.
     now: Now,
-    /// Messages of this node to itself. Empty between steps.
+    /// Messages that this node sent to itself; empty between steps.
     to_self: VecDeque<QuorumMessage>,
 }
 
@@ -85,7 +86,8 @@ impl Core for QuorumCore {
         let mut to_self = std::mem::take(&mut self.to_self);
         let mut out = Outgoing { me: self.config.me, effects, to_self: &mut to_self };
         self.coordinator.keep_time(now, &mut out);
-        // At once: a fence that is asked for must find either the operation open or its hint kept.
+        // Store hints immediately: a fence request must find either the pending operation or its
+        // hint.
         self.keep_hints(&mut out);
         match event {
             Event::Start { mono_offset_ns } => self.start(now, mono_offset_ns, &mut out),
@@ -137,15 +139,15 @@ impl Core for QuorumCore {
 }
 
 impl QuorumCore {
-    /// A core for one life of a node. `config` was checked; `incarnation` is durable and was never
-    /// used before.
+    /// Creates the core for one incarnation. `config` must be validated, and `incarnation` must be
+    /// durable and not used before.
     pub fn new(config: QuorumConfig, incarnation: u64) -> QuorumCore {
         let ring = Ring::new(&config.members, config.vnodes).spread_over(&config.domains);
         QuorumCore::with_ring(config, ring, incarnation)
     }
 
-    /// As [`QuorumCore::new`], for whoever has the ring of these members, points and domains
-    /// already: it takes longer to make than the rest of a core.
+    /// Like [`QuorumCore::new`], but reuses a ring built for the same members, virtual nodes and
+    /// domains. Building the ring dominates the cost of creating a core.
     pub fn with_ring(config: QuorumConfig, ring: Ring, incarnation: u64) -> QuorumCore {
         let ns = |ms: u64| ms.saturating_mul(NS_PER_MS);
         let peers = config.members.indices().filter(|peer| *peer != config.me).collect();
@@ -165,12 +167,12 @@ impl QuorumCore {
         }
     }
 
-    /// The newest of what this node holds durably of a key; what its replica would show.
+    /// Returns the newest durable value of `key` on this node, as a read would see it.
     pub fn durable(&self, key: &str) -> Option<&Stored> {
         self.replica.read(key).and_then(Cell::newest)
     }
 
-    /// All that this node holds durably of a key.
+    /// Returns all durable siblings of `key` on this node.
     pub fn siblings(&self, key: &str) -> Option<&Cell> {
         self.replica.read(key)
     }
@@ -182,9 +184,9 @@ impl QuorumCore {
         })
     }
 
-    /// Tells the trace how the node was started, and what it found in its log: its former life may
-    /// have died after an fsync and before the line that tells of it, and acknowledgements may now
-    /// rest on that fsync.
+    /// Starts the timers, and traces the configuration and the recovered log contents. The previous
+    /// incarnation may have crashed between an fsync and its trace event, and new acknowledgements
+    /// can depend on that fsync.
     fn start(&mut self, now: Now, mono_offset_ns: i64, out: &mut Outgoing<'_>) {
         let config = &self.config;
         out.trace(TraceEvent::Start {
@@ -194,7 +196,7 @@ impl QuorumCore {
             write_back: config.write_back,
             versions: config.versions.name(),
             reaping: config.upkeep.reaping.name(),
-            // A node turns to its peers one after another.
+            // Peers are contacted round-robin, so this is the interval per peer.
             anti_entropy_ms: config
                 .upkeep
                 .anti_entropy_ms

@@ -1,48 +1,47 @@
-//! A get at its coordinator: what R replies together hold, made safe against later operations
-//! before it is returned.
+//! The coordinator's state machine for a get: merges R replies and, if necessary, writes the result
+//! back so that later operations observe it.
 //!
-//! With **digest reads** one replica is asked for the value and the others for versions and a
-//! checksum. If what the one sent is, together with what the others hold, the newest, it is the
-//! answer, as if all had sent it. If a digest is newer, or has the same version and another
-//! checksum, or the value does not come in time, all are asked for values, and the get begins anew:
-//! a full read within the get is as good as a get that asked so from the start.
+//! With **digest reads**, one replica is asked for the value and the others for versions and a
+//! checksum. If the value covers all digests, it is the result, as if every replica had sent it. If
+//! a digest is newer, or has the same version with another checksum, or the value does not arrive
+//! in time, the get restarts and asks every replica for values. That is equivalent to a get that
+//! used full reads from the start.
 
 use super::cell::Cell;
 use super::message::{OpId, QuorumMessage, Shown};
 use crate::bugs::{Bug, Planted};
 use crate::members::{NodeIndex, Text};
 
-/// One replica's reply. Without values if only a digest was asked for.
+/// One replica's reply to a get. It has no values if only a digest was requested.
 #[derive(Debug)]
 pub(super) struct Reply {
     pub(super) from: NodeIndex,
     pub(super) shown: Shown,
 }
 
-/// What a reply leads to.
+/// The coordinator's next action after a get receives a reply.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// More are needed.
+    /// More replies are needed.
     Wait,
-    /// Enough are there.
+    /// Enough replies have arrived to determine the result.
     Decide,
-    /// The digests do not agree with the value: ask all for values.
+    /// A digest does not match the value, so all replicas must be asked for values.
     Disagree,
 }
 
-/// A get on its way.
+/// The state of a get in progress.
 #[derive(Debug)]
 pub(super) struct Get {
     pub(super) key: Text,
     homes: Vec<NodeIndex>,
-    /// The replica that is asked for the value while the others are asked for digests; `None`: all
-    /// are asked for values.
+    /// With digest reads, the one replica that is asked for the value; `None` if all are.
     full: Option<NodeIndex>,
     replies: Vec<Reply>,
     is_decided: bool,
     merged: Cell,
-    /// Replicas that hold all that is returned, or what replaces it, durably: those that replied
-    /// with it, later those that acknowledged it.
+    /// Replicas that durably hold the result or superseding values: those that replied with it,
+    /// plus those that acknowledged the write-back.
     holders: Vec<NodeIndex>,
     is_writing_back: bool,
     planted: Planted,
@@ -68,12 +67,12 @@ impl Get {
         }
     }
 
-    /// Counts a reply. After the decision, replies change nothing.
+    /// Records a replica's reply. Replies after the result is decided are ignored.
     pub(super) fn on_reply(&mut self, from: NodeIndex, shown: Shown, r: usize) -> Step {
         let is_new =
             !self.replies.iter().any(|reply| reply.from == from) && self.homes.contains(&from);
-        // Where values are asked for, a version without its value answers another question; the
-        // call is made again.
+        // If a value was requested, a reply without it answers an earlier request. Ignore it; the
+        // request will be resent.
         let is_answer = shown.has_values
             || self.full.is_some_and(|full| {
                 full != from && (shown.checksum.is_some() || shown.cell.is_empty())
@@ -118,7 +117,7 @@ impl Get {
         self.holders = self.replies.iter().filter(holds).map(|reply| reply.from).collect();
     }
 
-    /// Begins anew, without digests. True if it had asked for some.
+    /// Restarts an undecided digest read as a full read. Returns whether it did so.
     pub(super) fn ask_all_for_values(&mut self) -> bool {
         if self.is_decided || self.full.take().is_none() {
             return false;
@@ -127,12 +126,12 @@ impl Get {
         true
     }
 
-    /// From now on, what was found is written to the replicas that are not known to hold it.
+    /// Starts the phase that writes the result to the replicas not known to hold it.
     pub(super) fn write_back(&mut self) {
         self.is_writing_back = true;
     }
 
-    /// Counts an acknowledgement of the write-back; true once W replicas hold what was found.
+    /// Records an acknowledgement of the write-back. Returns true once W replicas hold the result.
     pub(super) fn on_ack(&mut self, from: NodeIndex, w: usize) -> bool {
         if !self.is_writing_back {
             return false;
@@ -143,27 +142,27 @@ impl Get {
         self.holders.len() >= w
     }
 
-    /// What the replies hold together.
+    /// Returns the merged siblings of the replies.
     pub(super) fn found(&self) -> &Cell {
         &self.merged
     }
 
-    /// Whether enough replies are there.
+    /// Returns whether enough replies have arrived to determine the result.
     pub(super) fn is_decided(&self) -> bool {
         self.is_decided
     }
 
-    /// The replies counted, in order of arrival.
+    /// Returns the accepted replies, in order of arrival.
     pub(super) fn replies(&self) -> &[Reply] {
         &self.replies
     }
 
-    /// Replicas known to hold what was found durably.
+    /// Returns the replicas known to hold the result durably.
     pub(super) fn holders(&self) -> &[NodeIndex] {
         &self.holders
     }
 
-    /// What to send to the replicas that have not answered the present stage.
+    /// Returns the requests for the replicas that have not responded in the current phase.
     pub(super) fn calls(&self, op: OpId) -> Vec<(NodeIndex, QuorumMessage)> {
         if self.is_writing_back {
             let Some(message) = QuorumMessage::write(op, self.key.clone(), &self.merged) else {
@@ -188,8 +187,8 @@ impl Get {
     }
 }
 
-/// Whether a cell is all that is known beside this reply: what the reply holds is in it or replaced
-/// by it, and if both hold the same versions, the values are the same.
+/// Returns whether `cell` is consistent with a digest reply: it covers the reply's versions and, if
+/// the versions are identical, so is the checksum.
 fn agrees(cell: &Cell, shown: &Shown) -> bool {
     let is_same = cell.versions() == shown.cell.versions();
     let is_equal = shown.has_values || cell.is_empty() || shown.checksum == Some(cell.checksum());

@@ -1,13 +1,14 @@
-//! Hinted hand-off: what a home replica did not acknowledge, its coordinator keeps and sends later
-//! (Dynamo, SOSP 2007, §4.6).
+//! Hinted handoff: the coordinator stores a write that a home replica did not acknowledge, and
+//! resends it later (Dynamo, SOSP 2007, §4.6).
 //!
-//! A hint is kept by the coordinator itself, not by a substitute: that needs no message that could
-//! be lost or come late, and a coordinator knows of its own hints, which the reaping of tombstones
-//! depends on. **A hint never counts towards W**: it is no copy that a get could find. So it
-//! changes neither what is acknowledged nor what may be read; it brings a replica up to date sooner
-//! than anti-entropy would.
+//! The coordinator stores the hint itself, not on a substitute node. This needs no message that
+//! could be lost or delayed, and each coordinator knows its own hints, which tombstone purging
+//! relies on. **A hint never counts towards W**, because no get can read it. Hints therefore change
+//! neither what is acknowledged nor what can be read; they only update a replica sooner than
+//! anti-entropy would.
 //!
-//! Hints survive a restart. They are bounded; what finds no place is left to anti-entropy.
+//! Hints survive a restart. Their number and size are bounded, and anti-entropy repairs what does
+//! not fit.
 
 use std::collections::BTreeMap;
 
@@ -17,14 +18,13 @@ use super::outgoing::Outgoing;
 use super::record::Entry;
 use crate::members::{Members, NodeIndex, Text};
 
-/// Hints at most: a node that was away for longer than these last is brought up to date by
-/// anti-entropy.
+/// Maximum number of hints. Anti-entropy catches up a node that misses more writes than this.
 const HINTS_MAX: usize = 4096;
 
-/// Bytes of keys and values in hints at most.
+/// Maximum total size of the keys and values in hints.
 const BYTES_MAX: usize = 32 << 20;
 
-/// What is kept for other nodes.
+/// The hints that this node holds for other replicas, by target node and key.
 #[derive(Debug, Default)]
 pub(super) struct Hints {
     kept: BTreeMap<(NodeIndex, Text), Hint>,
@@ -34,24 +34,24 @@ pub(super) struct Hints {
 #[derive(Debug, Default)]
 struct Hint {
     cell: Cell,
-    /// The number of the record that ends it. It counts as kept until that is durable: a crash
-    /// would bring it back.
+    /// Number of the log record that removes the hint. The hint still counts as stored until that
+    /// record is durable, because a crash would restore it.
     ending: Option<u64>,
 }
 
 impl Hints {
-    /// A hint found in the log.
+    /// Restores a hint during log replay.
     pub(super) fn load(&mut self, to: NodeIndex, key: Text, stored: Stored) {
         self.merge(to, key, stored);
     }
 
-    /// The end of a hint found in the log.
+    /// Applies a hint's removal during log replay.
     pub(super) fn load_end(&mut self, to: NodeIndex, key: Text) {
         self.remove(to, key);
     }
 
-    /// Keeps a version for a node that has not acknowledged it. False if there is no place, or it
-    /// is kept already.
+    /// Stores and logs a hint for replica `to`. Returns false if the store is full or already
+    /// covers the value.
     pub(super) fn keep(
         &mut self,
         to: NodeIndex,
@@ -71,7 +71,8 @@ impl Hints {
         true
     }
 
-    /// A node holds all of `cell` durably: ends the hint, unless more is kept by now.
+    /// Handles `to`'s acknowledgement of `cell`: logs the hint's removal, unless it has newer
+    /// values by now.
     pub(super) fn delivered(
         &mut self,
         to: NodeIndex,
@@ -89,7 +90,7 @@ impl Hints {
         }
     }
 
-    /// Record `number` of this life, the end of a hint, is durable.
+    /// Drops a hint once its removal record `number` is durable.
     pub(super) fn settle_end(&mut self, number: u64, to: NodeIndex, key: &Text) {
         let is_over = |hint: &Hint| hint.ending == Some(number);
         if self.kept.get(&(to, key.clone())).is_some_and(is_over) {
@@ -97,19 +98,18 @@ impl Hints {
         }
     }
 
-    /// What is to be sent to a node.
+    /// Returns the hints that have not been delivered to `to`.
     pub(super) fn due(&self, to: NodeIndex) -> impl Iterator<Item = (&Text, &Cell)> {
         let range = (to, Text::from(""))..(NodeIndex(to.0 + 1), Text::from(""));
         let due = self.kept.range(range).filter(|(_, hint)| hint.ending.is_none());
         due.map(|((_, key), hint)| (key, &hint.cell))
     }
 
-    /// Whether anything is kept for a key, for whatever node.
+    /// Returns whether a hint for `key` is stored for any node.
     pub(super) fn has(&self, key: &Text, members: &Members) -> bool {
         members.indices().any(|to| self.kept.contains_key(&(to, key.clone())))
     }
 
-    /// True if nothing is kept.
     pub(super) fn is_empty(&self) -> bool {
         self.kept.is_empty()
     }

@@ -1,36 +1,36 @@
-//! A hybrid logical clock (Kulkarni et al., OPODIS 2014): stamps that follow the wall clock and yet
-//! grow along every cause.
+//! A hybrid logical clock (Kulkarni et al., OPODIS 2014), whose timestamps follow the wall clock
+//! and also respect causality.
 //!
-//! A stamp is the wall clock in ns, or one more than the largest stamp given or seen, whichever is
-//! larger; so stamps of 64 bits hold the logical part in their lowest digits, and no clock that
-//! agrees with the others ever runs ahead of them.
+//! A timestamp is the larger of the wall clock in ns and the highest timestamp issued or observed
+//! plus one. The logical part thus occupies the lowest digits of a 64-bit value, and a synchronised
+//! clock never runs ahead of the others.
 //!
-//! **A restart must not go back**, not even if the wall clock did. Before a stamp is given, a
-//! ceiling above it is durable; the next life begins at the ceiling. Were it to give stamps from
-//! there at once, it would be ahead of everybody by up to [`LEASE_NS`], which is the very error
-//! that these clocks are blamed for; so it waits until the wall clock has reached the ceiling, at
-//! most one lease (as CockroachDB does with its persisted upper bound). If the wall clock is
-//! further behind than that, it was set back, and the ceiling holds.
+//! **Timestamps must not go backwards across a restart**, even if the wall clock does. A timestamp
+//! is issued only below a durable ceiling, and the next incarnation starts at that ceiling. Issuing
+//! from there immediately would put the node up to [`LEASE_NS`] ahead of all others, which is the
+//! very error that these clocks are criticised for. The node therefore waits until the wall clock
+//! reaches the ceiling, for at most one lease (as CockroachDB does with its persisted upper bound).
+//! If the wall clock is further behind, it was set back, and timestamps continue from the ceiling.
 
 use crate::bugs::{Bug, Planted};
 
-/// How far ahead of the stamps a ceiling is put, in ns. 200 ms: a tenth of a second between records
-/// under load, and a restart, which takes about as long, waits for no more than that.
+/// How far a new ceiling lies ahead of the current timestamp. 200 ms means one log record per 100
+/// ms under load, and a wait after a restart that is no longer than the restart itself.
 const LEASE_NS: u64 = 200_000_000;
 
-/// The clock of one life of a node.
+/// The hybrid logical clock of one incarnation of a node.
 #[derive(Debug, Default)]
 pub(super) struct HybridClock {
-    /// The largest stamp given or seen.
+    /// The highest timestamp issued or observed.
     last: u64,
-    /// Stamps up to here may be given: this is durable.
+    /// The durable upper bound on the timestamps that can be issued.
     ceiling: u64,
-    /// The largest ceiling asked for.
+    /// The highest ceiling requested so far, durable or not.
     asked: u64,
-    /// A ceiling to be made durable.
+    /// A new ceiling that the core has yet to append to the log.
     wanted: Option<u64>,
-    /// What a former life may have given; nothing is given before the wall clock is there, or the
-    /// monotonic clock at `rest_ends_ns`.
+    /// The ceiling of earlier incarnations. No timestamp is issued until the wall clock reaches it
+    /// or the monotonic clock reaches `startup_wait_end_ns`.
     former: u64,
     rest_ends_ns: u64,
     planted: Planted,
@@ -41,27 +41,27 @@ impl HybridClock {
         HybridClock { planted, ..HybridClock::default() }
     }
 
-    /// Takes note of a stamp, so that all later ones are larger.
+    /// Advances the clock to a received timestamp, so that all later timestamps exceed it.
     pub(super) fn observe(&mut self, stamp: u64) {
         if !self.planted.has(Bug::Q17) {
             self.last = self.last.max(stamp);
         }
     }
 
-    /// A ceiling of a former life, found in the log.
+    /// Restores an earlier incarnation's ceiling during log replay.
     pub(super) fn load(&mut self, ceiling: u64) {
         self.former = self.former.max(ceiling);
         self.ceiling = self.former;
         self.asked = self.former;
     }
 
-    /// The life begins.
+    /// Starts the wait after a restart, which lasts at most one lease.
     pub(super) fn start(&mut self, mono_ns: u64) {
         self.rest_ends_ns = mono_ns.saturating_add(LEASE_NS);
     }
 
-    /// The next stamp, larger than `seen`. `None` if it has to wait: for the disk, or for the rest
-    /// after a restart.
+    /// Returns the next timestamp, which exceeds `seen`. Returns `None` while the clock waits after
+    /// a restart or for a higher ceiling to become durable.
     pub(super) fn next(&mut self, wall_ns: u64, mono_ns: u64, seen: u64) -> Option<u64> {
         if self.is_resting(wall_ns, mono_ns) {
             return None;
@@ -79,18 +79,18 @@ impl HybridClock {
         Some(stamp)
     }
 
-    /// A ceiling that is to be made durable now.
+    /// Takes the new ceiling, if any, that the caller must append to the log.
     pub(super) fn take_wanted(&mut self) -> Option<u64> {
         self.wanted.take()
     }
 
-    /// This ceiling is durable.
+    /// Raises the ceiling once its log record is durable.
     pub(super) fn settle(&mut self, ceiling: u64) {
         self.ceiling = self.ceiling.max(ceiling);
     }
 
-    /// When the rest after a restart ends at the latest, on the monotonic clock in ns; `None` if
-    /// there is none.
+    /// Returns the monotonic time by which the wait after a restart ends; `None` if the clock is
+    /// not waiting.
     pub(super) fn rest_ends_ns(&self, wall_ns: u64, mono_ns: u64) -> Option<u64> {
         let until_wall_ns = mono_ns.saturating_add(self.former.saturating_sub(wall_ns));
         self.is_resting(wall_ns, mono_ns)
@@ -108,7 +108,7 @@ mod tests {
 
     const WALL: u64 = 1 << 60;
 
-    /// A clock whose first ceiling is durable.
+    /// Returns a clock whose first ceiling is durable.
     fn running() -> HybridClock {
         let mut clock = HybridClock::default();
         clock.start(0);

@@ -1,5 +1,5 @@
-//! Records on their way to the disk, and who waits for them. The driver numbers what a life appends
-//! from 1, and says up to which number all is durable.
+//! Tracks the log records that are not yet durable, and the acknowledgements that wait for them.
+//! The driver numbers an incarnation's records from 1 and reports the highest durable number.
 
 use std::collections::VecDeque;
 
@@ -7,11 +7,11 @@ use super::outgoing::Outgoing;
 use super::record::{self, Entry};
 use super::replica::Waiter;
 
-/// What a life appended and has not been told to be durable.
+/// The records that this incarnation has appended but that are not yet durable.
 #[derive(Debug, Default)]
 pub(super) struct Log {
     pending: VecDeque<Pending>,
-    /// Records reported durable: the front of `pending` is number `settled + 1`.
+    /// Number of durable records; the front of `pending` is record `n_durable + 1`.
     settled: u64,
 }
 
@@ -21,7 +21,7 @@ struct Pending {
     waiters: Vec<Waiter>,
 }
 
-/// A record that became durable.
+/// A log record that has become durable, with the acknowledgements that waited for it.
 #[derive(Debug)]
 pub(super) struct Settled {
     pub(super) number: u64,
@@ -30,20 +30,22 @@ pub(super) struct Settled {
 }
 
 impl Log {
-    /// Appends a record; returns its number.
+    /// Appends a record to the log and returns its number.
     pub(super) fn append(&mut self, entry: Entry, out: &mut Outgoing<'_>) -> u64 {
         out.append(record::encode(&entry));
         self.pending.push_back(Pending { entry, waiters: Vec::new() });
         self.settled + self.pending.len() as u64
     }
 
-    /// Somebody is to be told once this record is durable, which it is not.
+    /// Registers `waiter` for an acknowledgement once record `number`, which must still be pending,
+    /// is durable.
     pub(super) fn wait(&mut self, number: u64, waiter: Waiter) {
         let place = usize::try_from(number - self.settled - 1).expect("the queue is in memory");
         self.pending[place].waiters.push(waiter);
     }
 
-    /// The first `appended` records are durable: the next of them that was not reported yet.
+    /// Removes and returns the oldest pending record if it is among the first `appended`, which are
+    /// durable.
     pub(super) fn settle_next(&mut self, appended: u64) -> Option<Settled> {
         if self.settled >= appended {
             return None;

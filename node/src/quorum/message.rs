@@ -1,6 +1,8 @@
-//! What quorum nodes say to each other. Every message that carries a value names the operation of
-//! the node that sent it, and every answer repeats it: operations are numbered upwards, so a
-//! replica can refuse everything that was begun before some moment (`reaper`).
+//! The messages between quorum nodes.
+//!
+//! Every message that carries a value includes the sender's operation ID, and every response echoes
+//! it. IDs increase, so a replica can reject all operations that started before a given point (see
+//! `reaper`).
 
 use serde::{Deserialize, Serialize};
 
@@ -9,133 +11,132 @@ use crate::members::Text;
 use crate::vector::Vector;
 use crate::version::Version;
 
-/// An operation of one life of a coordinator. The incarnation is part of it: an answer to a former
-/// life must not count in this one.
+/// Identifies one operation of a coordinator. It includes the incarnation, so that a response to an
+/// earlier incarnation is never counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct OpId {
-    /// Which life of the coordinator.
+    /// The coordinator's incarnation number.
     pub incarnation: u64,
-    /// Number within that life, from 1.
+    /// Sequence number within the incarnation, starting at 1.
     pub number: u64,
 }
 
-/// One more value of a key beside the newest. Only version vectors leave more than one.
+/// A value of a key, other than the newest, in a message. Only version vectors produce siblings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sibling {
-    /// Its version.
+    /// The version of the value.
     pub version: Version,
-    /// The value; `None` for a tombstone, or where values were not asked for.
+    /// The value; `None` for a tombstone, or if values were not requested.
     pub value: Option<Text>,
-    /// What its write had seen.
+    /// The write's version vector.
     #[serde(default, skip_serializing_if = "Vector::is_empty")]
     pub vector: Vector,
 }
 
-/// A message between two nodes.
+/// A protocol message between two quorum nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum QuorumMessage {
-    /// What do you hold durably?
+    /// Requests a replica's durable state of a key.
     Read {
         /// The coordinator's operation.
         op: OpId,
-        /// The key.
+        /// The key to read.
         key: Text,
-        /// False if the version is enough.
+        /// Whether to return values; false if versions suffice.
         value_wanted: bool,
-        /// True if a checksum of the values is to come in their place.
+        /// Whether to return a checksum instead of the values.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         digest: bool,
     },
-    /// The answer to `Read`.
+    /// The response to `Read`.
     ReadReply {
         /// The coordinator's operation.
         op: OpId,
-        /// The newest durable version; `None` for a key of which nothing is held.
+        /// The newest durable version; `None` if the replica does not have the key.
         version: Option<Version>,
-        /// Its value, if it was wanted and the key was not deleted.
+        /// The newest value, if values were requested and the key is not deleted.
         value: Option<Text>,
-        /// True if values were wanted and the newest version is a tombstone.
+        /// Whether values were requested and the newest version is a tombstone.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         deleted: bool,
-        /// What the newest version's write had seen.
+        /// The version vector of the newest write.
         #[serde(default, skip_serializing_if = "Vector::is_empty")]
         vector: Vector,
-        /// The other values.
+        /// The values that are concurrent with the newest.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         siblings: Vec<Sibling>,
-        /// A checksum over all versions and values, if it was wanted.
+        /// A checksum of all versions and values, if a digest was requested.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         checksum: Option<u32>,
-        /// The largest counter of a tombstone that was ever reaped here: no new version may be
-        /// smaller.
+        /// The highest counter of any tombstone that the replica has purged. New versions must
+        /// exceed it.
         #[serde(default, skip_serializing_if = "is_zero")]
         floor: u64,
     },
-    /// Make this durable, unless you hold what replaces it.
+    /// Asks a replica to store values durably, unless it holds superseding ones.
     Write {
         /// The sender's operation.
         op: OpId,
-        /// The key.
+        /// The key to write.
         key: Text,
         /// The newest version.
         version: Version,
-        /// Its value; `None` deletes the key.
+        /// The newest value; `None` deletes the key.
         value: Option<Text>,
-        /// What its write had seen.
+        /// The version vector of the newest write.
         #[serde(default, skip_serializing_if = "Vector::is_empty")]
         vector: Vector,
-        /// The other values.
+        /// The values that are concurrent with the newest.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         siblings: Vec<Sibling>,
     },
-    /// All of it, or what replaces it, is durable here.
+    /// Acknowledges that all values of a `Write`, or superseding ones, are durable.
     WriteReply {
         /// The sender's operation.
         op: OpId,
     },
-    /// Anti-entropy: of the keys after `after` up to `until` that we both keep, I hold these
-    /// versions.
+    /// Anti-entropy: lists the sender's versions of the keys in a range that both nodes replicate.
     Compare {
-        /// The range begins behind this key; `None`: with the first.
+        /// Exclusive start of the key range; `None` if unbounded.
         after: Option<Text>,
-        /// The range ends with this key; `None`: with the last.
+        /// Inclusive end of the key range; `None` if unbounded.
         until: Option<Text>,
-        /// Keys and their versions, in order.
+        /// The sender's keys with their versions, in key order.
         held: Vec<(Text, Vec<Version>)>,
     },
-    /// Anti-entropy: send me what you hold of these keys.
+    /// Anti-entropy: requests the receiver's values for some keys.
     Want {
-        /// The keys.
+        /// The keys for which the sender lacks versions.
         keys: Vec<Text>,
     },
-    /// A tombstone of this key is to go: which operations have you begun, which ended, and do you
-    /// keep a hint for the key?
+    /// Before a tombstone is purged, asks a member which operations it has started and finished,
+    /// and whether it holds a hint for the key.
     Fence {
         /// The reaper's operation.
         op: OpId,
-        /// The key.
+        /// The key whose tombstone is to be purged.
         key: Text,
     },
-    /// The answer to `Fence`.
+    /// The response to `Fence`.
     FenceReply {
         /// The reaper's operation.
         op: OpId,
-        /// The last operation this node began.
+        /// The last operation that the member started.
         last: OpId,
-        /// All operations up to this one have ended.
+        /// The highest ID up to which all of the member's operations have finished.
         closed: OpId,
-        /// Whether a hint for the key is kept.
+        /// Whether the member holds a hint for the key.
         hinted: bool,
     },
-    /// This tombstone may go, if it is all that is held. From now on take no value that was sent
-    /// under these operations or earlier ones.
+    /// Tells a replica to purge a tombstone if it is the key's only sibling, and from then on to
+    /// reject writes from operations up to the fences.
     Reap {
-        /// The key.
+        /// The deleted key.
         key: Text,
         /// The tombstone's version.
         version: Version,
-        /// For each member the last operation under which an older value may still arrive.
+        /// For each member, the last operation from which an older value could still arrive.
         fences: Vec<(Text, OpId)>,
     },
 }
@@ -144,17 +145,17 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-/// What a replica shows of a key.
+/// A replica's response to a read, decoded from a `ReadReply`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Shown {
-    /// The siblings; without values unless `has_values`.
+    /// The replica's siblings; their values are omitted unless `has_values`.
     pub(super) cell: Cell,
     pub(super) has_values: bool,
     pub(super) checksum: Option<u32>,
     pub(super) floor: u64,
 }
 
-/// How much of a key is asked for.
+/// How much a read asks a replica to return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Part {
     Versions,
@@ -163,14 +164,14 @@ pub(super) enum Part {
 }
 
 impl QuorumMessage {
-    /// A `Write` of a cell that is not empty.
+    /// Builds a `Write` message with all siblings of `cell`; `None` if it is empty.
     pub(super) fn write(op: OpId, key: Text, cell: &Cell) -> Option<QuorumMessage> {
         let Stored { version, value, vector } = cell.newest()?.clone();
         let siblings = siblings(cell, true);
         Some(QuorumMessage::Write { op, key, version, value, vector, siblings })
     }
 
-    /// The answer to a `Read`.
+    /// Builds the response to a `Read` from the replica's siblings of the key.
     pub(super) fn read_reply(
         op: OpId,
         cell: Option<&Cell>,
@@ -203,7 +204,7 @@ fn siblings(cell: &Cell, has_values: bool) -> Vec<Sibling> {
         .collect()
 }
 
-/// The cell that a message carries.
+/// Rebuilds a sibling set from the fields of a message.
 pub(super) fn cell_of(
     version: Version,
     value: Option<Text>,

@@ -1,22 +1,25 @@
 //! The quorum store: multi-writer registers after Attiya, Bar-Noy and Dolev (JACM 1995) and Lynch
-//! and Shvartsman (1997), with the knobs of Dynamo (N, R, W), so that a user can turn a correct
-//! store into an incorrect one and see it judged.
+//! and Shvartsman (1997). It has Dynamo's parameters (N, R, W), so that a user can make the store
+//! incorrect and watch the checkers detect it.
 //!
-//! - **Put**: read versions from a majority of the key's N home replicas, take a larger one, send
-//!   to all N, W durable acknowledgements.
-//! - **Delete**: a put of a tombstone. When the tombstone itself may go is a question of its own
-//!   (`reaper`).
-//! - **Get**: ask all N, take the newest of the first R replies; before it is returned, it is
-//!   durable on W replicas, unless so many replies carried it that no later operation can miss it
-//!   ([`QuorumConfig::holders_enough`]). Digest reads ask one for the value.
-//! - **Upkeep**: what a home replica did not acknowledge its coordinator sends later (`hints`), and
-//!   home replicas compare what they hold (`anti_entropy`). Neither counts towards W or R.
+//! - **Put**: reads versions from a majority of the key's N home replicas, assigns a higher
+//!   version, sends the value to all N, and waits for W durable acknowledgements.
+//! - **Delete**: puts a tombstone. The `reaper` module decides when a tombstone can be purged.
+//! - **Get**: queries all N replicas and takes the newest of the first R replies. It writes that
+//!   value back to W replicas before returning, unless so many replies had it that no later
+//!   operation can miss it ([`QuorumConfig::holders_to_skip_write_back`]). Digest reads fetch the
+//!   value from only one replica.
+//! - **Maintenance**: a coordinator later resends writes that a home replica did not acknowledge
+//!   (`hints`), and home replicas compare their data (`anti_entropy`). Neither counts towards W or
+//!   R.
 //!
-//! Linearizable if R + W > N, W + majority > N, gets write back, and versions come from a quorum
-//! (or from clocks that agree). With version vectors a key may hold several values at a time; then
-//! each acknowledged value is in every later get, or one that replaced it is. What is absent: no
-//! substitute that is counted as a replica, no retry of a put under a new version (a value would be
-//! written twice), no replica that shows what its disk may lose, no change of members.
+//! The store is linearizable if R + W > N, W + majority > N, gets write back, and versions come
+//! from a quorum (or from synchronised clocks). With version vectors a key can hold several values,
+//! and every later get returns each acknowledged value or one that supersedes it.
+//!
+//! By design, there are no sloppy quorums and no membership changes. A put is never retried under a
+//! new version, which would write the value twice, and a replica never exposes data that is not yet
+//! durable.
 
 mod anti_entropy;
 mod cell;

@@ -1,4 +1,4 @@
-//! What a step of the quorum core lets out, in order.
+//! Collects the effects of one step of the quorum core, in order.
 
 use std::collections::VecDeque;
 
@@ -8,8 +8,8 @@ use crate::members::NodeIndex;
 use crate::message::Outcome;
 use crate::trace::TraceEvent;
 
-/// The effects of the step, and the messages between coordinator and replica of the same node:
-/// those take no way through the driver.
+/// The output of one step: effects for the driver, and messages from this node to itself, which
+/// bypass the driver.
 pub(super) struct Outgoing<'a> {
     pub(super) me: NodeIndex,
     pub(super) effects: &'a mut Vec<Effect<QuorumMessage>>,
@@ -17,7 +17,7 @@ pub(super) struct Outgoing<'a> {
 }
 
 impl Outgoing<'_> {
-    /// To another node by the driver, to this one directly.
+    /// Sends a message through the driver, or queues it locally if `to` is this node.
     pub(super) fn send(&mut self, to: NodeIndex, message: QuorumMessage) {
         if to == self.me {
             self.to_self.push_back(message);

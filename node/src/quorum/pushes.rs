@@ -1,47 +1,49 @@
-//! Values that a node sends of its own accord: hints and repairs. Each is a `Write` under an
-//! operation of its own, so that its answer is told from others and a fence can refuse it. It is
-//! sent once; what is not acknowledged in time is forgotten, and whoever wanted it sent finds out
-//! at its next look that it is still missing.
+//! Tracks pushes: the background writes that deliver hints and anti-entropy repairs.
+//!
+//! Each push is a `Write` with its own operation ID, so that its acknowledgement can be matched and
+//! a fence can reject it. A push is sent once and dropped if it is not acknowledged in time. The
+//! next round of hinted handoff or anti-entropy finds the value still missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::cell::Cell;
 use crate::members::{NodeIndex, Text};
 
-/// Open pushes to one node at most: enough for ten thousand keys a second at a round trip of a few
-/// ms, few enough for a link that has just come up.
+/// Maximum number of in-flight pushes per node: enough for 10,000 keys per second at a round trip
+/// of a few ms, yet few enough for a link that has just come up.
 const OPEN_PER_NODE_MAX: usize = 256;
 
-/// Why a value is sent.
+/// The mechanism that started a background write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Cause {
     Hint,
     Repair,
 }
 
-/// A value on its way.
+/// An in-flight background write of a hint or repair.
 #[derive(Debug)]
 pub(super) struct Push {
     pub(super) to: NodeIndex,
     pub(super) key: Text,
     pub(super) cell: Cell,
     pub(super) cause: Cause,
-    /// When it is forgotten, on the monotonic clock in ns.
+    /// Monotonic time, in ns, at which the write is dropped if unacknowledged.
     pub(super) ends_ns: u64,
 }
 
-/// The open pushes, by the number of their operation. All last equally long, so the first ends
-/// first.
+/// The in-flight background writes, by operation number. All have the same timeout, so they expire
+/// in that order.
 #[derive(Debug, Default)]
 pub(super) struct Pushes {
     open: BTreeMap<u64, Push>,
-    /// Which are open, to send none twice.
+    /// The target, key and cause of each in-flight write, to avoid sending duplicates.
     places: BTreeSet<(NodeIndex, Text, Cause)>,
     per_node: BTreeMap<NodeIndex, usize>,
 }
 
 impl Pushes {
-    /// Whether this may be sent now: not too many are open, and not this one already.
+    /// Returns whether `to` is below its in-flight limit and the same write is not already in
+    /// flight.
     pub(super) fn has_room(&self, to: NodeIndex, key: &Text, cause: Cause) -> bool {
         let open = self.per_node.get(&to).copied().unwrap_or(0);
         open < OPEN_PER_NODE_MAX && !self.places.contains(&(to, key.clone(), cause))
@@ -53,13 +55,13 @@ impl Pushes {
         self.open.insert(number, push);
     }
 
-    /// A node holds what was pushed under this number, if it was pushed there.
+    /// Removes and returns write `number` if `from` is the node that it was sent to.
     pub(super) fn on_ack(&mut self, from: NodeIndex, number: u64) -> Option<Push> {
         self.open.get(&number).filter(|push| push.to == from)?;
         self.end(number)
     }
 
-    /// Forgets what was not acknowledged in time.
+    /// Drops the writes that were not acknowledged in time.
     pub(super) fn keep_time(&mut self, mono_ns: u64) {
         while let Some((number, _)) =
             self.open.first_key_value().filter(|(_, push)| push.ends_ns <= mono_ns)
@@ -72,7 +74,7 @@ impl Pushes {
         self.open.first_key_value().map(|(_, push)| push.ends_ns)
     }
 
-    /// The smallest number that is open.
+    /// Returns the lowest operation number that is still in flight.
     pub(super) fn first_open(&self) -> Option<u64> {
         self.open.first_key_value().map(|(number, _)| *number)
     }

@@ -1,6 +1,6 @@
-//! A put or a delete at its coordinator: read versions from a majority, take a larger one, send to
-//! all, count durable acknowledgements. A delete writes a tombstone, which is a version like any
-//! other.
+//! The coordinator's state machine for a put or delete: reads versions from a majority, assigns a
+//! higher one, sends the value to all replicas and counts durable acknowledgements. A delete writes
+//! a tombstone, which is versioned like any value.
 
 use super::cell::{Cell, Stored};
 use super::message::{OpId, QuorumMessage, Shown};
@@ -9,18 +9,18 @@ use crate::members::{NodeIndex, Text};
 use crate::vector::Vector;
 use crate::version::Version;
 
-/// A put on its way.
+/// The state of a put or delete in progress.
 #[derive(Debug)]
 pub(super) struct Put {
     pub(super) key: Text,
-    /// `None` deletes.
+    /// The value to write; `None` for a delete.
     pub(super) value: Option<Text>,
     homes: Vec<NodeIndex>,
     stage: Stage,
 }
 
-/// What a put waits for. Only in the second stage can a replica hold the value: before it, failure
-/// is definite.
+/// The phase of a put. No replica can hold the value before the second phase, so a failure until
+/// then is definite.
 #[derive(Debug)]
 enum Stage {
     Versions { answered: Vec<NodeIndex>, seen: Seen },
@@ -37,7 +37,8 @@ impl Put {
         }
     }
 
-    /// Counts what a replica shows; true once `majority` replicas answered.
+    /// Records a replica's response to the version read. Returns true once `majority` replicas have
+    /// responded.
     pub(super) fn on_version(&mut self, from: NodeIndex, shown: &Shown, majority: usize) -> bool {
         let Stage::Versions { answered, seen } = &mut self.stage else {
             return false;
@@ -54,7 +55,7 @@ impl Put {
         answered.len() >= majority
     }
 
-    /// What the replicas that answered hold.
+    /// Returns the highest counter and the joined version vector from the version read.
     pub(super) fn seen(&self) -> Seen {
         match &self.stage {
             Stage::Versions { seen, .. } => seen.clone(),
@@ -62,7 +63,7 @@ impl Put {
         }
     }
 
-    /// The put has its version, once and for ever; the next calls carry the value.
+    /// Assigns the put's version, which never changes, and enters the write phase.
     pub(super) fn assign(&mut self, version: Version, vector: Vector) {
         assert!(
             matches!(self.stage, Stage::Versions { .. }),
@@ -72,7 +73,7 @@ impl Put {
         self.stage = Stage::Acknowledgements { cell, version, acks: Vec::new() };
     }
 
-    /// Counts an acknowledgement; true once W replicas gave one.
+    /// Records an acknowledgement. Returns true once W replicas have acknowledged.
     pub(super) fn on_ack(&mut self, from: NodeIndex, w: usize) -> bool {
         let Stage::Acknowledgements { acks, .. } = &mut self.stage else {
             return false;
@@ -83,7 +84,7 @@ impl Put {
         acks.len() >= w
     }
 
-    /// The version, if the value may have left this node.
+    /// Returns the assigned version; `None` while the value cannot have left this node.
     pub(super) fn version(&self) -> Option<&Version> {
         match &self.stage {
             Stage::Versions { .. } => None,
@@ -91,7 +92,7 @@ impl Put {
         }
     }
 
-    /// Who acknowledged.
+    /// Returns the replicas that have acknowledged the write.
     pub(super) fn acks(&self) -> &[NodeIndex] {
         match &self.stage {
             Stage::Versions { .. } => &[],
@@ -99,7 +100,8 @@ impl Put {
         }
     }
 
-    /// What was sent, and the home replicas that have not acknowledged it.
+    /// Returns the written value and the home replicas that have not acknowledged it; `None` before
+    /// the write phase.
     pub(super) fn missing(&self) -> Option<(&Cell, Vec<NodeIndex>)> {
         match &self.stage {
             Stage::Versions { .. } => None,
@@ -110,8 +112,8 @@ impl Put {
         }
     }
 
-    /// What to send to the replicas that have not answered the present stage. The same message
-    /// every time: a version is never changed.
+    /// Returns the requests for the replicas that have not responded in the current phase. Retries
+    /// are identical, because the version never changes.
     pub(super) fn calls(&self, op: OpId) -> Vec<(NodeIndex, QuorumMessage)> {
         let (answered, message) = match &self.stage {
             Stage::Versions { answered, .. } => {

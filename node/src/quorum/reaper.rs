@@ -1,42 +1,41 @@
-//! When a tombstone may go: once nothing older of its key can come to any home replica any more.
+//! Safe tombstone purging: a tombstone is purged only when no older value of its key can reach any
+//! home replica.
 //!
-//! A tombstone that goes while an older value is still under way somewhere lets that value come
-//! back: the deleted key is there again (basho/riak_kv#1094). So the first home replica of a key
-//! asks around before:
+//! Purging a tombstone while an older value is still in flight resurrects the deleted key
+//! (basho/riak_kv#1094). The key's first home replica therefore runs this protocol:
 //!
-//! 1. **Held by all.** It writes the tombstone v to every home replica and waits until *all N*
-//!    acknowledge that v, or what replaces it, is durable there.
-//! 2. **Fenced.** It then asks *every member* which operation it began last, its fence, and waits
-//!    until the member says that all up to the fence have ended and that it keeps no hint for the
-//!    key.
-//! 3. **Reaped.** It tells every home replica to let v go, if v is all it holds. A replica does so
-//!    in one record, which also holds the fences, and v's counter as its floor. From then on it
-//!    refuses every value that was sent under an operation up to its sender's fence.
+//! 1. **Replicate.** It writes the tombstone v to every home replica, and waits until *all N*
+//!    acknowledge that v or a superseding value is durable.
+//! 2. **Fence.** It asks *every member* for the last operation that it started, which is that
+//!    member's fence. It waits until each member reports that all operations up to the fence have
+//!    finished and that it holds no hint for the key.
+//! 3. **Purge.** It tells every home replica to purge v if v is all that it holds. The replica logs
+//!    one record, which also stores the fences and v's counter as its floor. From then on it
+//!    rejects every value sent by an operation up to the sender's fence.
 //!
-//! Why nothing older than v, and not replaced by it, is ever taken by a home replica again:
+//! No home replica ever again accepts a value that is older than v and not superseded by it:
 //!
-//! - *Sent under an operation up to its sender's fence*: refused, however late it comes, in
-//!   whichever life of the receiver.
-//! - *Sent under a later operation*: that began after step 1. A get, or a put's reading of
-//!   versions, was then answered by replicas that hold v, what replaces it, or nothing (reaped,
-//!   with a floor of at least v's counter); so it writes back nothing older, and takes a larger
-//!   version. A repair sends what a home replica holds: the same. A hint was kept when its
-//!   operation ended; at step 2 the member kept none of this key, and the operations that could
-//!   still leave an older one had ended. That a hint has gone means that the record of its end is
-//!   durable, so no crash brings it back.
-//! - *In the log of a replica*: the older value's record stands before the tombstone's, and that
-//!   before the reaping.
+//! - *A value from an operation up to its sender's fence* is rejected, however late it arrives and
+//!   in whichever incarnation of the receiver.
+//! - *A later operation* started after step 1. The replicas that answered its get or version read
+//!   held v, a superseding value, or nothing (purged, with a floor of at least v's counter). So it
+//!   writes back nothing older and assigns a higher version. The same holds for a repair, which
+//!   sends what a home replica holds. A hint is stored when its operation finishes; at step 2 the
+//!   member had no hint for the key, and all operations that could leave an older one had finished.
+//!   A hint counts as gone only when its removal record is durable, so no crash restores it.
+//! - *In a replica's log*, the older value's record precedes the tombstone's, which precedes the
+//!   purge record.
 //!
-//! Versions that do not come from replicas (wall clocks that differ, counts of a coordinator) may
-//! be smaller than v even later; such a store is unsound with tombstones that stay, too.
+//! Versions that are not derived from replicas (skewed wall clocks, coordinator-local counters) can
+//! be lower than v even later. Such a store is unsound even without purging.
 //!
-//! A home replica that did not hear of step 3 keeps v, and anti-entropy may bring v back to the
-//! others: a tombstone, not a value. The reaper then begins again. Nothing here depends on clocks;
-//! the age of a tombstone only decides when asking begins.
+//! A home replica that misses step 3 keeps v, and anti-entropy may copy the tombstone (never a
+//! value) back to the others. The protocol then runs again. Safety does not depend on clocks; a
+//! tombstone's age only decides when the protocol starts.
 //!
-//! The decision not taken is what stores of this kind usually do: to let a tombstone go after a
-//! grace time, and to hope that no replica, hint or message was away for longer. It is there as
-//! [`Reaping::Grace`](super::config::Reaping), to be seen failing.
+//! Stores of this kind usually purge a tombstone after a grace period, and assume that no replica,
+//! hint or message is delayed for longer. That rule is available as
+//! [`TombstonePolicy::Grace`](super::config::TombstonePolicy), to demonstrate its failure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,23 +45,23 @@ use super::outgoing::Outgoing;
 use crate::members::{Members, NodeIndex, Text};
 use crate::version::Version;
 
-/// Reapings that are open at a time at most: each asks every member every call timeout while a node
-/// is away.
+/// Maximum number of concurrent purges. While a node is unreachable, each purge resends its
+/// requests every call timeout.
 const OPEN_MAX: usize = 16;
 
-/// The tombstones of which this node is the first home replica.
+/// Schedules and runs the purging of the tombstones for which this node is responsible.
 #[derive(Debug)]
 pub(super) struct Reaper {
     reap_after_ns: u64,
     call_timeout_ns: u64,
-    /// (when to look at it, key).
+    /// Scheduled tombstones, as (time when due, key).
     waiting: BTreeSet<(u64, Text)>,
     open: BTreeMap<Text, Reaping>,
-    /// The key behind each open operation.
+    /// The key of each active purge, by operation number.
     by_number: BTreeMap<u64, Text>,
 }
 
-/// One tombstone on its way out.
+/// The state of one tombstone's purge protocol.
 #[derive(Debug)]
 struct Reaping {
     cell: Cell,
@@ -75,9 +74,9 @@ struct Reaping {
 
 #[derive(Debug)]
 enum Stage {
-    /// Home replicas that hold it.
+    /// Step 1: the home replicas that have acknowledged the tombstone.
     Holders(Vec<NodeIndex>),
-    /// For each member that answered its fence, and whether all up to it has ended.
+    /// Step 2: each responding member's fence, and whether that member is ready for the purge.
     Fences(BTreeMap<NodeIndex, (OpId, bool)>),
 }
 
@@ -92,7 +91,7 @@ impl Reaper {
         }
     }
 
-    /// A tombstone became durable here.
+    /// Schedules a newly durable tombstone for purging once it is old enough.
     pub(super) fn watch(&mut self, mono_ns: u64, key: &Text) {
         self.waiting.insert((mono_ns.saturating_add(self.reap_after_ns), key.clone()));
     }
@@ -104,7 +103,7 @@ impl Reaper {
         waiting.into_iter().chain(open).min()
     }
 
-    /// The next key whose tombstone is old enough, if there is room for it.
+    /// Removes and returns the next key whose tombstone is due, unless too many purges are active.
     pub(super) fn next_due(&mut self, mono_ns: u64) -> Option<Text> {
         if self.open.len() >= OPEN_MAX || self.waiting.first()?.0 > mono_ns {
             return None;
@@ -112,7 +111,7 @@ impl Reaper {
         self.waiting.pop_first().map(|(_, key)| key)
     }
 
-    /// Begins with a tombstone, unless its key is being reaped already.
+    /// Starts the purge protocol for a tombstone, unless its key is already being purged.
     pub(super) fn begin(
         &mut self,
         mono_ns: u64,
@@ -138,7 +137,8 @@ impl Reaper {
         self.open.insert(key.clone(), reaping);
     }
 
-    /// A replica holds the tombstone, or what replaces it.
+    /// Records that a replica holds the tombstone or a superseding value. Starts fencing once all
+    /// do.
     pub(super) fn on_held(
         &mut self,
         from: NodeIndex,
@@ -157,7 +157,8 @@ impl Reaper {
         }
     }
 
-    /// A member told its fence, or how far it is. Returns what may go: key, version and fences.
+    /// Records a member's response to a fence request. Once all members are ready, tells the home
+    /// replicas to purge.
     pub(super) fn on_fence(
         &mut self,
         from: NodeIndex,
@@ -187,9 +188,8 @@ impl Reaper {
         self.end(op.number);
     }
 
-    /// Makes the unanswered calls again, under an operation of their own: a fence of another key
-    /// must not refuse them. `holds` says what is held of a key here; where the tombstone was
-    /// replaced, it is left alone.
+    /// Resends timed-out requests under a new operation ID, so that another key's fence cannot
+    /// reject them. Abandons a purge if `read_local` shows that the tombstone was replaced.
     pub(super) fn keep_time(
         &mut self,
         mono_ns: u64,
@@ -232,7 +232,7 @@ impl Reaper {
 }
 
 impl Reaping {
-    /// Step 1, to the home replicas that have not acknowledged.
+    /// Step 1: sends the tombstone to the home replicas that have not acknowledged it.
     fn call(&self, key: &Text, op: OpId, out: &mut Outgoing<'_>) {
         let Stage::Holders(holders) = &self.stage else { return };
         for home in self.homes.iter().filter(|home| !holders.contains(home)) {
@@ -242,7 +242,7 @@ impl Reaping {
         }
     }
 
-    /// Step 2, to the members that are not ready.
+    /// Step 2: sends a fence request to the members that are not ready.
     fn call_all(&self, key: &Text, op: OpId, members: &Members, out: &mut Outgoing<'_>) {
         let Stage::Fences(fences) = &self.stage else { return };
         for member in members.indices() {

@@ -1,8 +1,8 @@
-//! Records of the quorum store in the log. JSON with a format version, like the frames; members
-//! that a later version adds are skipped.
+//! The log records of the quorum store. Like frames, they are JSON with a format version, and
+//! fields added by a later version are ignored.
 //!
-//! A record says one thing that a crash must not undo: a version that a replica took, a hint and
-//! its end, a tombstone that went, and how far a hybrid clock may have come.
+//! Each record holds one fact that must survive a crash: a stored value, a hint or its removal, a
+//! purged tombstone, or a ceiling of the hybrid clock.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,18 +13,18 @@ use crate::message::{FORMAT_VERSION, is_readable};
 use crate::vector::Vector;
 use crate::version::Version;
 
-/// What a record says.
+/// A decoded log record of the quorum store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Entry {
-    /// The replica here takes a version.
+    /// The local replica stores a value or tombstone.
     Put { key: Text, stored: Stored },
-    /// A version is kept for another node, which has not acknowledged it.
+    /// A hint is stored for a replica that did not acknowledge the write.
     Hint { to: Text, key: Text, stored: Stored },
-    /// All hints for this node and key are delivered.
+    /// All hints for this node and key have been delivered.
     HintEnd { to: Text, key: Text },
-    /// The tombstone goes, and what was sent under these operations or earlier ones is refused.
+    /// A tombstone is purged, and writes from operations up to the fences are rejected.
     Reap { key: Text, version: Version, fences: Vec<(Text, OpId)> },
-    /// The hybrid clock makes no stamp above this one, in ns.
+    /// The upper bound on the hybrid clock's timestamps, in ns.
     Clock { ceiling: u64 },
 }
 
@@ -35,7 +35,7 @@ struct Record {
     body: Body,
 }
 
-/// On disk an object with one of these members beside the version.
+/// The encoded content of a record: one of these fields, next to the format version.
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Body {
@@ -92,7 +92,7 @@ struct ClockRecord {
     ceiling: u64,
 }
 
-/// The bytes of a record.
+/// Encodes a record as JSON, in the current format version.
 pub(super) fn encode(entry: &Entry) -> Vec<u8> {
     let body = body_of(entry.clone());
     serde_json::to_vec(&Record { v: FORMAT_VERSION, body })
@@ -118,10 +118,10 @@ fn body_of(entry: Entry) -> Body {
     }
 }
 
-/// Reads a record back.
+/// Decodes a log record.
 ///
 /// # Errors
-/// A sentence if it is no record of a version this node reads.
+/// A message if the bytes are not a known record in a supported format version.
 pub(super) fn decode(bytes: &[u8]) -> Result<Entry, String> {
     #[derive(Deserialize)]
     struct Members {

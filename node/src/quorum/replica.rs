@@ -1,11 +1,11 @@
-//! A replica: what one node keeps, and what of it may be shown.
+//! The replica: a node's local copy of its keys.
 //!
-//! **Shown means durable.** A version that is only on its way to the disk is seen by nobody: a
-//! crash could take it back after a get returned it. **Versions never go back**: a write of what is
-//! durable already, or was replaced, changes nothing (merge), and is acknowledged, because what its
-//! coordinator needs - this version or one that replaces it is durable here - holds. The one thing
-//! that takes a key away is the reaping of its tombstone, of which [`reaper`](super::reaper) says
-//! when it may be; what must be known afterwards stays in the `floor` and the `fences`.
+//! **Only durable values are visible**, because a crash could otherwise lose a value after a get
+//! has returned it. **Versions never go backwards.** A write that is already durable or superseded
+//! changes nothing, but is acknowledged, because the coordinator only needs this version or a
+//! superseding one to be durable. A key is removed only by purging its tombstone, when
+//! [`reaper`](super::reaper) allows it; `floor` and `fences` retain what must be remembered
+//! afterwards.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -18,54 +18,54 @@ use super::record::Entry;
 use crate::members::{Members, NodeIndex, Text};
 use crate::version::Version;
 
-/// Whom to tell that a write is durable.
+/// The node and operation to acknowledge once a write is durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Waiter {
     pub(super) to: NodeIndex,
     pub(super) op: OpId,
 }
 
-/// What follows from a write.
+/// The result of applying a write to the local replica.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Taken {
-    /// It, or what replaces it, is durable: acknowledge.
+    /// The write or a superseding one is already durable; acknowledge it now.
     Durable,
-    /// It, or what replaces it, is on its way to the disk; the acknowledgement follows.
+    /// The write or a superseding one is being logged; it is acknowledged once durable.
     Pending,
-    /// It is older than a fence or would be a sibling too many: no answer, as if the message were
-    /// lost.
+    /// The write is fenced off or exceeds the sibling limit; it is dropped like a lost message.
     Refused,
 }
 
-/// The keys of one node. Ordered, because the replay prints them and anti-entropy walks them.
+/// A node's local key-value data. Keys are ordered, because the startup trace and anti-entropy
+/// iterate over them.
 #[derive(Debug, Default)]
 pub(super) struct Replica {
     durable: BTreeMap<Text, Cell>,
-    /// For each key with records on their way: what it will hold, and the number of the last of
-    /// them.
+    /// For each key with records that are not yet durable: its future siblings, and the number of
+    /// its last record.
     coming: BTreeMap<Text, (Cell, u64)>,
-    /// The largest counter of a tombstone that was reaped. A put that finds nothing takes a larger
-    /// one: what a replica still holds that has not reaped yet must not hide it.
+    /// The highest counter of any purged tombstone. A put must exceed it, or a replica that still
+    /// holds the tombstone would hide the new value.
     floor: u64,
-    /// For each member the operations whose values are refused: a tombstone that would have
-    /// overruled them is gone.
+    /// For each member, the last operation whose writes are rejected, because a tombstone that
+    /// would have superseded them is purged.
     fences: BTreeMap<NodeIndex, OpId>,
-    /// The last reaping of each key that was found in the log, until the trace was told.
+    /// The last purged version of each key found during log replay; kept until it is traced.
     reaped: BTreeMap<Text, Version>,
 }
 
 impl Replica {
-    /// What may be shown of a key.
+    /// Returns the durable siblings of `key`.
     pub(super) fn read(&self, key: &str) -> Option<&Cell> {
         self.durable.get(key)
     }
 
-    /// Everything durable, by key.
+    /// Iterates over all durable keys, in order.
     pub(super) fn all(&self) -> impl Iterator<Item = (&Text, &Cell)> {
         self.durable.iter()
     }
 
-    /// Takes the record of a reaping from the log.
+    /// Applies a purge record during log replay.
     pub(super) fn load_reap(
         &mut self,
         key: Text,
@@ -77,28 +77,29 @@ impl Replica {
         self.reaped.insert(key, version);
     }
 
-    /// The last reaping of each key that was found in the log, once.
+    /// Takes the purges found during log replay: the last one of each key.
     pub(super) fn take_reaped(&mut self) -> BTreeMap<Text, Version> {
         std::mem::take(&mut self.reaped)
     }
 
-    /// Everything durable behind `after`, by key.
+    /// Iterates over the durable keys greater than `after`, in order.
     pub(super) fn behind(&self, after: Option<&Text>) -> impl Iterator<Item = (&Text, &Cell)> {
         let from = after.map_or(Bound::Unbounded, |after| Bound::Excluded(after.clone()));
         self.durable.range((from, Bound::Unbounded))
     }
 
-    /// How many keys are durable.
+    /// Returns the number of durable keys.
     pub(super) fn key_count(&self) -> usize {
         self.durable.len()
     }
 
-    /// See the field.
+    /// Returns the highest counter of any purged tombstone.
     pub(super) fn floor(&self) -> u64 {
         self.floor
     }
 
-    /// Takes a write.
+    /// Logs the values of `incoming` that are new, and registers `waiter` if the acknowledgement
+    /// must wait for the disk.
     pub(super) fn write(
         &mut self,
         key: Text,
@@ -137,8 +138,8 @@ impl Replica {
         Taken::Pending
     }
 
-    /// Lets a tombstone go if it is all that is held and nothing else is on its way. Takes effect
-    /// once durable.
+    /// Logs the purge of a tombstone, if it is the key's only sibling and no write is pending. The
+    /// purge takes effect once it is durable.
     pub(super) fn reap(
         &mut self,
         key: &Text,
@@ -157,14 +158,14 @@ impl Replica {
         self.coming.insert(key, (Cell::default(), number));
     }
 
-    /// Record `number` of this life is durable: a version is shown from now on.
+    /// Makes a value visible once its record `number` is durable.
     pub(super) fn settle_put(&mut self, number: u64, key: &Text, stored: Stored) {
         self.settle(number, key);
         self.durable.entry(key.clone()).or_default().merge(stored);
     }
 
-    /// Record `number` of this life is durable: a tombstone is gone. True unless it had gone
-    /// before.
+    /// Applies a purge once its record `number` is durable. Returns whether the tombstone was still
+    /// there to remove.
     pub(super) fn settle_reap(
         &mut self,
         number: u64,
@@ -203,7 +204,7 @@ mod tests {
     use super::*;
     use crate::core::Effect;
 
-    /// A replica with its log, and nobody around it.
+    /// A replica and its log, without a surrounding core.
     #[derive(Default)]
     struct Bench {
         replica: Replica,
@@ -240,8 +241,8 @@ mod tests {
             });
         }
 
-        /// The first `appended` records are durable: for each put its counter and how many wait for
-        /// it.
+        /// Makes the first `appended` records durable. Returns each put's counter and number of
+        /// waiters.
         fn settle(&mut self, appended: u64) -> Vec<(u64, usize)> {
             let mut settled = Vec::new();
             while let Some(Settled { number, entry, waiters }) = self.log.settle_next(appended) {

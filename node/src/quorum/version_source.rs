@@ -1,5 +1,5 @@
-//! Where new versions come from. The scheme decides the counter, and with it whether the store is
-//! correct; that no version is ever given twice holds in every scheme.
+//! Generates versions for writes. The scheme determines the counter, and therefore whether the
+//! store is correct. In every scheme, no version is issued twice.
 
 use super::config::{QuorumConfig, VersionScheme};
 use super::hybrid_clock::HybridClock;
@@ -11,37 +11,37 @@ use crate::version::Version;
 
 const NS_PER_MS: i64 = 1_000_000;
 
-/// Actors in a vector at most: lives of coordinators that ever wrote the key. A write that would be
-/// one too many fails.
+/// Maximum number of actors (coordinator incarnations that wrote the key) in a version vector. A
+/// write that would exceed it fails.
 const ACTORS_MAX: usize = 1024;
 
-/// Actors that a planted bug leaves in a vector, beside the one that writes.
+/// Number of actors, besides the writer, that planted bug Q16 leaves in a version vector.
 const PRUNED_ACTORS: usize = 2;
 
-/// What a majority of the replicas held when they were asked; nothing if they were not.
+/// The result of a put's version read from a majority; the default if there was no such read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Seen {
-    /// The largest counter.
+    /// The highest version counter observed.
     pub(super) counter: u64,
-    /// What their writes had seen.
+    /// The join of the observed version vectors.
     pub(super) vector: Vector,
 }
 
-/// A new version, if there is one.
+/// The result of generating a version.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Made {
-    /// Never made before, with its vector (empty where versions order all writes).
+    /// A unique version with its version vector, which is empty if versions are totally ordered.
     Version(Version, Vector),
-    /// The hybrid clock has to wait.
+    /// The hybrid clock cannot issue a timestamp yet.
     NotYet,
-    /// There is no larger one, or too many actors are known.
+    /// The counter or the version vector has reached its limit.
     Exhausted,
 }
 
-/// Makes the versions of one life of one coordinator.
+/// Generates the versions of one incarnation of a coordinator.
 #[derive(Debug)]
 pub(super) struct VersionSource {
-    /// Node and incarnation are fixed; counter and sequence are those of the last version made.
+    /// The last version generated; its node and incarnation never change.
     last: Version,
     scheme: VersionScheme,
     asks_replicas: bool,
@@ -68,23 +68,23 @@ impl VersionSource {
         }
     }
 
-    /// True if a version depends on what replicas hold, so that they must be asked first.
+    /// Returns whether a put must read versions from the replicas first.
     pub(super) fn asks_replicas(&self) -> bool {
         self.asks_replicas
     }
 
-    /// The wall clock of this node as versions see it.
+    /// Returns the wall-clock time plus the configured clock offset.
     pub(super) fn wall_ns(&self, now: Now) -> u64 {
         now.wall_ns.saturating_add_signed(self.clock_offset_ns)
     }
 
-    /// A version never made before: the sequence is used once in this life, and the life is used
-    /// once.
+    /// Generates a version. It is unique, because no sequence number is reused within an
+    /// incarnation and no incarnation is reused.
     pub(super) fn next(&mut self, now: Now, seen: &Seen) -> Made {
         let counter = match self.scheme {
             VersionScheme::Quorum => seen.counter.checked_add(1),
-            // Past this life's own versions too, which a vector counts as seen: so what replaces a
-            // write has the larger counter.
+            // Also exceed this incarnation's own versions, which the vector covers implicitly, so
+            // that a superseding write always has the higher counter.
             VersionScheme::Vector => seen.counter.max(self.last.counter).checked_add(1),
             VersionScheme::WallClock => Some(self.wall_ns(now)),
             VersionScheme::CoordinatorLocal => self.last.counter.checked_add(1),
@@ -117,7 +117,7 @@ impl VersionSource {
     }
 }
 
-/// Q16: only the actors with the largest counts stay.
+/// Planted bug Q16: keeps only the actors with the highest counts.
 fn pruned(vector: Vector) -> Vector {
     let mut counts: Vec<(Text, u64, u64)> = vector.into();
     counts.sort_by_key(|(.., count)| std::cmp::Reverse(*count));

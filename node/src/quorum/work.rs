@@ -1,5 +1,5 @@
-//! What a coordinator has under way: a put or a get that is open, and the trail of a put that was
-//! answered.
+//! The coordinator's in-progress work: pending puts and gets, and completed puts that still await
+//! acknowledgements.
 
 use super::cell::Cell;
 use super::get::Get;
@@ -7,13 +7,13 @@ use super::message::{OpId, QuorumMessage};
 use super::put::Put;
 use crate::members::{NodeIndex, Text};
 
-/// What an answered put still waits for.
+/// A put that was answered but still awaits acknowledgements from some home replicas.
 #[derive(Debug)]
 pub(super) struct Trail {
     pub(super) key: Text,
     pub(super) cell: Cell,
     pub(super) missing: Vec<NodeIndex>,
-    /// Its place in the agenda.
+    /// Monotonic time at which the missing acknowledgements turn into hints.
     pub(super) ends_ns: u64,
 }
 
@@ -23,7 +23,7 @@ impl Trail {
     }
 }
 
-/// What an operation does.
+/// The protocol state of a pending put or get.
 #[derive(Debug)]
 pub(super) enum Work {
     Put(Put),
@@ -38,7 +38,7 @@ impl Work {
         }
     }
 
-    /// Home replicas known to hold what was sent, or what is returned, durably.
+    /// Returns the home replicas known to durably hold the put's value or the get's result.
     pub(super) fn acks(&self) -> &[NodeIndex] {
         match self {
             Work::Put(put) => put.acks(),

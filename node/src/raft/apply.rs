@@ -1,4 +1,4 @@
-//! Committed entries: applied in order, answered where they were asked for, and summed up in
+//! Applies committed entries in order, replies to the clients that proposed them, and triggers
 //! snapshots.
 
 use super::core::{RaftCore, Step};
@@ -8,7 +8,8 @@ use crate::bugs::Bug;
 use crate::trace::RaftEvent;
 
 impl RaftCore {
-    /// The commit index grows.
+    /// Advances the commit index to `to`, applies the newly committed entries, and takes a snapshot
+    /// if one is due.
     pub(super) fn advance_commit(&mut self, step: &mut Step<'_>, to: u64, by: &'static str) {
         self.commit = to;
         step.trace(RaftEvent::Commit {

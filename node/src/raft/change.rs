@@ -1,6 +1,9 @@
-//! Changes of the members: learners first, then a joint configuration, then the new one (Ongaro and
-//! Ousterhout 2014, §6; Ongaro 2014, §4.2.1 and §4.3). One at a time, and none before the leader
-//! knows what is committed (Ongaro, raft-dev, July 2015).
+//! Membership changes by joint consensus: new members first catch up as learners, then the leader
+//! appends the joint configuration and finally the new one (Ongaro and Ousterhout 2014, §6; Ongaro
+//! 2014, §4.2.1 and §4.3).
+//!
+//! Only one change runs at a time, and none starts before the leader has committed an entry in its
+//! term (Ongaro, raft-dev, July 2015).
 
 use std::collections::BTreeSet;
 
@@ -14,14 +17,14 @@ use crate::members::Text;
 use crate::message::{Outcome, RequestHeader};
 use crate::trace::RaftEvent;
 
-/// A learner is promoted when it lacks at most so many entries: what arrives during one round trip.
+/// Maximum number of entries by which a learner can lag and be promoted: about one round trip's
+/// worth.
 const BEHIND_MAX: u64 = 256;
 
-/// How long a change may take if the request does not say: those to be added may need a whole
-/// snapshot.
+/// Default timeout of a membership change; long, because new members may need a whole snapshot.
 const TIMEOUT_MS: u64 = 10_000;
 
-/// A change that this leader was asked for.
+/// A membership change that a client has requested from this leader.
 #[derive(Debug)]
 pub(super) struct Change {
     pub(super) client: ClientRef,
@@ -31,12 +34,12 @@ pub(super) struct Change {
     pub(super) deadline_ns: u64,
 }
 
-/// How far a change has come.
+/// The phase of a membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// Those to be added receive entries and do not vote.
+    /// The new members are catching up as learners.
     Learning,
-    /// The change itself is in the log.
+    /// The change is in the log and awaits commitment.
     Deciding,
 }
 
@@ -81,7 +84,7 @@ impl RaftCore {
         self.propose(step, Command::Config(first));
     }
 
-    /// Why a change cannot begin now.
+    /// Returns the reason why a membership change cannot start now, if there is one.
     fn change_refused(&self, add: &BTreeSet<Text>, remove: &BTreeSet<Text>) -> Option<String> {
         let (index, membership) = self.configs.latest();
         if !self.has_committed_in_its_term() && !self.has(Bug::R30) {
@@ -120,8 +123,8 @@ impl RaftCore {
         None
     }
 
-    /// Takes the next step of a change as soon as the one before is committed. What is begun is
-    /// ended by every leader, asked or not.
+    /// Takes the next step of a membership change once the previous one is committed. Any leader
+    /// completes a joint configuration, even one that it did not start.
     pub(super) fn drive_change(&mut self, step: &mut Step<'_>) {
         let (index, membership) = self.configs.latest();
         if index > self.commit || !self.has_committed_in_its_term() {
@@ -140,12 +143,13 @@ impl RaftCore {
             None => {}
         }
         if !membership.voters.contains(self.member()) && self.configs.latest().0 <= self.commit {
-            // Removed, and everybody who must know it knows: the others elect a leader among them.
+            // This leader's removal is committed, so it steps down and the others elect a new
+            // leader.
             self.become_follower(step, self.hard.term, None);
         }
     }
 
-    /// Enters the joint configuration once those to be added have caught up.
+    /// Enters the joint configuration once the new members have caught up.
     fn promote_when_ready(&mut self, step: &mut Step<'_>, membership: &Membership) {
         let last_index = self.log.last_index();
         let Some(leader) = self.leader_mut() else { return };
@@ -153,7 +157,7 @@ impl RaftCore {
         if change.add.iter().any(|member| leader.matched(member) + BEHIND_MAX < last_index) {
             return;
         }
-        // A learner that answered nothing yet may not even run.
+        // A learner that has not acknowledged any entry may not even be running.
         if change.add.iter().any(|member| leader.matched(member) == 0) {
             return;
         }
@@ -177,8 +181,8 @@ impl RaftCore {
         );
     }
 
-    /// A change that takes too long: who asked is told that it may still happen, and one that has
-    /// not decided anything is given up.
+    /// Times out an overdue membership change with an indeterminate result. A change that is still
+    /// waiting for learners is abandoned.
     pub(super) fn end_late_change(&mut self, step: &mut Step<'_>) {
         let now_ns = step.now.mono_ns;
         let Some(leader) = self.leader_mut() else { return };
@@ -194,7 +198,7 @@ impl RaftCore {
         }
     }
 
-    /// Tells the trace which configuration is effective.
+    /// Traces the latest configuration, which is the effective one.
     pub(super) fn trace_config(&self, step: &mut Step<'_>, stage: &'static str) {
         let (index, membership) = self.configs.latest();
         trace_membership(step, index, membership, stage);

@@ -1,5 +1,5 @@
-//! Requests of clients: their limits and deadlines, and an honest answer when this node cannot know
-//! how they end.
+//! Handles client requests on a Raft node: limits, deadlines and replies. A reply is indeterminate
+//! whenever the node cannot know the command's outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,18 +14,18 @@ use crate::core::{ClientRef, Now};
 use crate::message::{Outcome, Part, RequestBody, RequestHeader};
 use crate::trace::{Hash64, Origin, RaftEvent};
 
-/// Commands on their way at most. A client that waits for its answers has one; thousands mean that
-/// answers do not come.
+/// Maximum number of pending commands. A synchronous client has one, so thousands mean that
+/// commands are not completing.
 const OPEN_MAX: usize = 8192;
 
-/// Bytes of commands on their way at most.
+/// Maximum total size of the pending commands.
 const OPEN_BYTES_MAX: usize = 32 << 20;
 
-/// Commands in the log of this leader that are not answered.
+/// The client commands in this leader's log that have not been answered.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
     open: BTreeMap<u64, Open>,
-    /// (deadline, index).
+    /// The commands' timers, as (deadline, log index).
     agenda: BTreeSet<(u64, u64)>,
     bytes: usize,
 }
@@ -41,11 +41,11 @@ struct Open {
     bytes: usize,
 }
 
-/// Who waits for a command.
+/// The client that waits for a command's result.
 #[derive(Debug)]
 pub(super) struct Waiting {
     pub(super) client: ClientRef,
-    /// What comes after the command; only where a planted bug takes transactions apart.
+    /// The remainder of a transaction that a planted bug has split; otherwise `None`.
     pub(super) torn: Option<Box<Torn>>,
 }
 
@@ -58,7 +58,7 @@ impl Pending {
         self.open.len()
     }
 
-    /// The transactions that a planted bug has taken apart.
+    /// Returns the pending transactions that a planted bug has split.
     pub(super) fn torn(&self) -> impl Iterator<Item = &Torn> {
         self.open.values().filter_map(|open| open.waiting.torn.as_deref())
     }
@@ -148,7 +148,8 @@ impl RaftCore {
         self.begin_command(step, client, &header, command);
     }
 
-    /// Refuses a command that cannot go into the log here and now; nothing of it will ever happen.
+    /// Returns a definite failure if this node cannot accept a command now: it is not the leader,
+    /// is transferring leadership, or is overloaded.
     pub(super) fn refusal(&self) -> Option<Outcome> {
         let Some(leader) = self.leading() else {
             return Some(Outcome::not_leader(self.leader_node()));
@@ -199,7 +200,7 @@ impl RaftCore {
             deadline_ns,
             bytes: entry.byte_count(),
         };
-        // It may be committed on the spot, if this node is alone.
+        // Register the command first: in a single-node cluster it may commit immediately.
         self.pending.insert(index, open);
         self.propose_entry(step, entry);
     }
@@ -209,8 +210,8 @@ impl RaftCore {
         now.mono_ns.saturating_add(timeout_ms.saturating_mul(NS_PER_MS))
     }
 
-    /// An entry was applied: answers who asked for it, if it is the entry that was asked for and
-    /// not another one in its place.
+    /// Replies to the client that proposed an applied entry. If another term's entry replaced the
+    /// client's, the result is indeterminate.
     pub(super) fn answer(&mut self, step: &mut Step<'_>, entry: &Entry, applied: &Applied) {
         let Some(open) = self.pending.take(entry.index()) else { return };
         if open.term != entry.term() && !self.has(Bug::R29) {
@@ -224,7 +225,7 @@ impl RaftCore {
         step.reply(open.waiting.client, applied.answer.outcome());
     }
 
-    /// Nobody can know here how the command ends: its entry is in the log and may survive.
+    /// Replies with an indeterminate result, because the command's entry may still be committed.
     fn answer_unknown(&self, step: &mut Step<'_>, index: u64, open: &Open, kind: &str) {
         trace_ack(step, index, open, "unknown");
         let message = match kind {
@@ -239,9 +240,9 @@ impl RaftCore {
         step.reply(open.waiting.client, Outcome::unknown(kind, message));
     }
 
-    /// This node leads no more: what it says to everybody who waits.
+    /// Replies to all pending requests after this node has lost leadership.
     pub(super) fn abandon(&mut self, step: &mut Step<'_>, leader: Leader) {
-        // Whoever answers by the index alone needs to know who asked for what stands there.
+        // Planted bug R29 replies by log index alone, so it must keep the pending commands.
         let given_up =
             if self.has(Bug::R29) { Pending::default() } else { std::mem::take(&mut self.pending) };
         for (index, open) in given_up.open {

@@ -1,4 +1,4 @@
-//! The parameters of one Raft node.
+//! The configuration of a Raft node.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ pub enum Reads {
 }
 
 impl Reads {
-    /// The name in the trace and on the command line.
+    /// Returns the mode's name as used on the command line and in the trace.
     pub fn name(self) -> &'static str {
         match self {
             Reads::ReadIndex => "read-index",
@@ -30,45 +30,44 @@ impl Reads {
     }
 }
 
-/// What a [`crate::raft::RaftCore`] is made with.
+/// The parameters of a [`crate::raft::RaftCore`].
 #[derive(Clone, Debug)]
 pub struct RaftConfig {
-    /// All nodes that are or may become members: the address book. Members that come later are
-    /// found here by their name.
+    /// All nodes that are or can become members. Members added later are looked up here by name.
     pub nodes: Members,
-    /// This node.
+    /// This node's index in `nodes`.
     pub me: NodeIndex,
-    /// The id of the member this node is, if its data folder is empty: the node's name, or
-    /// `NAME.NUMBER` after its data were lost.
+    /// This node's member ID: its name, or `NAME.NUMBER` after it lost its data. Used only if the
+    /// data directory is empty.
     pub member: Text,
-    /// A number that no other life of this member's data ever had: by it the others notice that the
-    /// data were lost. Used if the data folder is empty.
+    /// A unique ID of this member's data directory, by which peers detect that the data was lost.
+    /// Used only if the directory is empty.
     pub birth: u64,
-    /// The members that vote at first, if the data folder is empty.
+    /// The initial voters. Used only if the data directory is empty.
     pub voters: BTreeSet<Text>,
-    /// True if this node is to be added later: it starts without a configuration.
+    /// Whether the node starts without a configuration and waits to be added.
     pub join: bool,
     /// How reads are served.
     pub reads: Reads,
-    /// Shortest election timeout, in ms; the longest is just below twice as much.
+    /// Minimum election timeout, in ms; the maximum is just below twice this value.
     pub election_ms: u64,
-    /// Time between heartbeats, in ms.
+    /// Interval between heartbeats, in ms.
     pub heartbeat_ms: u64,
-    /// A snapshot is taken after so many applied entries.
+    /// Number of applied entries between snapshots.
     pub snapshot_every: u64,
-    /// Open sessions at most; one more closes the one that was not used for longest.
+    /// Maximum number of open sessions; opening another closes the least recently used one.
     pub sessions_max: u64,
-    /// Time after which an operation ends without success, in ms.
+    /// Timeout for a client operation, in ms.
     pub op_timeout_ms: u64,
-    /// The planted bug that is switched on.
+    /// The enabled planted bug, if any.
     pub planted: Planted,
 }
 
 impl RaftConfig {
-    /// Checks that the parameters fit together.
+    /// Checks that the parameters are in range and consistent.
     ///
     /// # Errors
-    /// A sentence for the user with the option, its value and what fits.
+    /// A message for the user that names the option, its value and the valid values.
     pub fn check(&self) -> Result<(), String> {
         if self.heartbeat_ms == 0 || self.heartbeat_ms.saturating_mul(2) > self.election_ms {
             return Err(format!(
@@ -107,7 +106,7 @@ impl RaftConfig {
         Ok(())
     }
 
-    /// Checksum over what all nodes must agree on.
+    /// Returns a checksum of the settings that all nodes must share: the store and the node names.
     pub fn layout(&self) -> u32 {
         let mut text = "raft".to_owned();
         for name in self.nodes.names() {
@@ -118,7 +117,7 @@ impl RaftConfig {
     }
 }
 
-/// The node on which a member lives: the one of that name, or, for `NAME.NUMBER`, the node `NAME`.
+/// Returns the node that hosts a member: the node of that name, or `NAME` for `NAME.NUMBER`.
 pub(super) fn node_of(nodes: &Members, member: &str) -> Option<NodeIndex> {
     nodes.index(member).or_else(|| {
         let (node, number) = member.rsplit_once('.')?;

@@ -1,4 +1,4 @@
-//! The Raft core: its state, and the way of an event through it.
+//! The Raft core's state, and the dispatch of events and timers to the other modules.
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -26,32 +26,33 @@ use crate::trace::{Place, RaftEvent, TraceEvent};
 
 pub(super) const NS_PER_MS: u64 = 1_000_000;
 
-/// Time between two `health` events.
+/// Interval between `health` trace events.
 const HEALTH_EVERY_NS: u64 = 1_000_000_000;
 
-/// One node of the Raft store.
+/// The state machine of one node of the Raft store.
 #[derive(Debug)]
 pub struct RaftCore {
     pub(super) config: RaftConfig,
     pub(super) incarnation: u64,
     pub(super) chance: ChaCha8Rng,
-    /// Who this is, and whom it knows.
+    /// This member's identity, and the identities that it knows of its peers.
     pub(super) acquaintance: Acquaintance,
     pub(super) hard: Hard,
     pub(super) log: RaftLog,
     pub(super) configs: Configs,
     pub(super) machine: Machine,
-    /// The newest one taken or installed.
+    /// The latest snapshot taken or installed.
     pub(super) snapshot: Snapshot,
-    /// One that is being read from the disk or received.
+    /// A snapshot that is being loaded from disk or received from the leader.
     pub(super) incoming: Option<Incoming>,
     pub(super) commit: u64,
     pub(super) applied: u64,
     pub(super) disk: Disk,
     pub(super) role: Role,
-    /// The member that leads this term.
+    /// The leader of the current term, if known.
     pub(super) leader: Option<Text>,
-    /// Until then no other leader is helped to power: the present one was heard of.
+    /// Leader stickiness: until this time the node grants no votes, because it recently heard from
+    /// a leader.
     pub(super) loyal_until_ns: u64,
     pub(super) election_at_ns: u64,
     pub(super) pending: Pending,
@@ -63,14 +64,15 @@ pub struct RaftCore {
     pub(super) is_stopped: bool,
 }
 
-/// Term and vote: changed together, and durable before anything that depends on them leaves.
+/// The current term and vote. They change together, and are durable before any message that depends
+/// on them is sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Hard {
     pub(super) term: u64,
     pub(super) vote: Option<Text>,
 }
 
-/// What the node is in the present term.
+/// The node's Raft role in the current term.
 #[derive(Debug)]
 pub(super) enum Role {
     Follower,
@@ -79,7 +81,7 @@ pub(super) enum Role {
     Leader(Box<Leader>),
 }
 
-/// One step: the time, and where effects go.
+/// The context of one step of the Raft core: the current time and the effect buffer.
 pub(super) struct Step<'a> {
     pub(super) now: Now,
     pub(super) effects: &'a mut Vec<Effect<RaftMessage>>,
@@ -185,12 +187,12 @@ impl Core for RaftCore {
 }
 
 impl RaftCore {
-    /// A core for one life of a node. `config` was checked; `incarnation` is durable and was never
-    /// used before; all chance comes from `seed`.
+    /// Creates the core for one incarnation. `config` must be validated, and `incarnation` must be
+    /// durable and not used before. All randomness comes from `seed`.
     pub fn new(config: RaftConfig, incarnation: u64, seed: u64) -> RaftCore {
         let mut chance = ChaCha8Rng::seed_from_u64(seed);
-        // Nodes that are started with one seed must not time out together, nor a node alike in each
-        // of its lives.
+        // Use a separate stream per node and incarnation, so that nodes with the same seed do not
+        // time out together or repeat their timeouts after a restart.
         chance.set_stream(incarnation << 16 | u64::from(config.me.0));
         RaftCore {
             acquaintance: Acquaintance::new(&config),
@@ -220,33 +222,34 @@ impl RaftCore {
         }
     }
 
-    /// Whether a planted bug is switched on; constantly false in a build without bugs.
+    /// Returns whether `bug` is enabled; always false in a build without planted bugs.
     pub(super) fn has(&self, bug: Bug) -> bool {
         self.config.planted.has(bug)
     }
 
-    /// What the state machine holds now.
+    /// Returns the key-value state machine, with all entries applied so far.
     pub fn machine(&self) -> &Machine {
         &self.machine
     }
 
-    /// The term, and the last entry of the log: for tests and simulators.
+    /// Returns the current term and the index and term of the last log entry; for tests and
+    /// simulators.
     pub fn progress(&self) -> (u64, Place) {
         (self.hard.term, self.log.last())
     }
 
-    /// Which life of the node this core is.
+    /// Returns the incarnation number that this core was created with.
     pub fn incarnation(&self) -> u64 {
         self.incarnation
     }
 
-    /// The id of the member that this node is.
+    /// Returns this node's member ID.
     pub fn member(&self) -> &Text {
         &self.acquaintance.identity.member
     }
 
-    /// `follower`, `pre-candidate`, `candidate`, `leader`, or `learner` for everybody who has no
-    /// vote.
+    /// Returns `follower`, `pre-candidate`, `candidate` or `leader`, or `learner` for a non-voting
+    /// follower.
     pub fn role_name(&self) -> &'static str {
         match self.role {
             Role::Leader(_) => "leader",
@@ -261,7 +264,7 @@ impl RaftCore {
         self.configs.latest().1.is_voter(self.member())
     }
 
-    /// The node where the leader lives: what a client can do something with.
+    /// Returns the name of the node that hosts the leader, to which clients can be redirected.
     pub(super) fn leader_node(&self) -> Option<Text> {
         let node = node_of(&self.config.nodes, self.leader.as_ref()?)?;
         Some(self.config.nodes.name(node).clone())
@@ -276,7 +279,7 @@ impl RaftCore {
         });
     }
 
-    /// A time between one and two election timeouts.
+    /// Restarts the election timer with a random duration of one to two minimum timeouts.
     pub(super) fn reset_election_timer(&mut self, now: Now) {
         let shortest_ns = self.config.election_ms.saturating_mul(NS_PER_MS);
         let wait_ns = self.chance.random_range(shortest_ns..shortest_ns.saturating_mul(2));
@@ -297,14 +300,14 @@ impl RaftCore {
         if is_new {
             self.record_identity(step);
         }
-        // The life before may have promised the leader not to help another one for so long; nobody
-        // remembers.
+        // The previous incarnation may have promised a leader not to vote for one election timeout.
+        // That promise is not persisted, so assume that it was made.
         self.loyal_until_ns = step.now.mono_ns.saturating_add(self.election_ns());
         self.health_at_ns = step.now.mono_ns.saturating_add(HEALTH_EVERY_NS);
         self.reset_election_timer(step.now);
     }
 
-    /// Does what is due.
+    /// Handles every timer that has expired.
     fn keep_time(&mut self, step: &mut Step<'_>) {
         let now_ns = step.now.mono_ns;
         self.end_late_commands(step);

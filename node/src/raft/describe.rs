@@ -1,4 +1,4 @@
-//! How messages, starts and commands are told to the trace.
+//! Builds the trace events for Raft messages, node starts and commands.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use crate::core::Stamp;
 use crate::members::Text;
 use crate::trace::{Origin, RaftEvent};
 
-/// A message that leaves.
+/// Builds the trace event for an outgoing message.
 pub(super) fn sent(message: &RaftMessage, stamp: Stamp) -> RaftEvent {
     let (mut prev, mut last, mut commit, mut ok) = (None, None, None, None);
     match &message.body {
@@ -39,7 +39,7 @@ pub(super) fn sent(message: &RaftMessage, stamp: Stamp) -> RaftEvent {
     }
 }
 
-/// A message that arrived.
+/// Builds the trace event for an incoming message.
 pub(super) fn received(message: &RaftMessage, stamp: Stamp) -> RaftEvent {
     RaftEvent::Receive {
         from: message.from.clone(),
@@ -53,15 +53,15 @@ fn frame_id(message: &RaftMessage, stamp: Stamp) -> Text {
     format!("{}/{}/{}", message.from, stamp.incarnation, stamp.lamport).into()
 }
 
-/// What stands in the trace for a command outside of any session: nothing is promised about its
-/// retries.
+/// Returns the origin to trace for a command. It is empty outside a session, because retries have
+/// no exactly-once guarantee there.
 pub(super) fn origin_of_session(origin: Origin) -> Origin {
     if origin.session.is_some() { origin } else { Origin::default() }
 }
 
 impl RaftCore {
-    /// Tells what was found on the disk: the life before may have died between an fsync and its
-    /// line in the trace.
+    /// Traces the state recovered from disk. The previous incarnation may have crashed between an
+    /// fsync and its trace event.
     pub(super) fn trace_start(&self, step: &mut Step<'_>, mono_offset_ns: i64) {
         let (_, membership) = self.configs.latest();
         let list = |members: &BTreeSet<Text>| members.iter().cloned().collect();

@@ -1,5 +1,5 @@
-//! What is on the disk and what is on its way there: nothing leaves the node before what it depends
-//! on is durable.
+//! Persistence for the Raft core: writes and replays log records, and holds back each message until
+//! the state that it depends on is durable.
 
 use std::collections::VecDeque;
 
@@ -14,39 +14,39 @@ use crate::core::Effect;
 use crate::members::Text;
 use crate::trace::{Place, RaftEvent};
 
-/// What has to wait until a record is durable.
+/// An action that waits until a log record is durable.
 #[derive(Clone, Debug)]
 enum Deferred {
-    /// Tell the trace.
+    /// Trace the new term and vote.
     Hard(Hard),
-    /// Send.
+    /// Send a message to a peer.
     Send(RaftMessage),
-    /// Count the own vote in this term.
+    /// Count the candidate's vote for itself in this term.
     OwnVote { term: u64 },
 }
 
-/// The record numbers of this life, as the driver counts them.
+/// Tracks which of this incarnation's log records are durable, by the driver's record numbers.
 #[derive(Debug, Default)]
 pub(super) struct Disk {
     appended: u64,
     durable: u64,
-    /// The record of the present term and vote.
+    /// Number of the record that holds the current term and vote.
     hard: u64,
     waiting: VecDeque<(u64, Deferred)>,
-    /// Entries on their way.
+    /// Log entries that are not yet durable, each with its record number.
     entries: VecDeque<(u64, Place)>,
-    /// The log is durable up to here.
+    /// Index of the last durable log entry.
     pub(super) durable_index: u64,
 }
 
 impl Disk {
-    /// Everything in the log was read from the disk.
+    /// Marks the entries up to `last_index` as durable, because they were read from disk.
     pub(super) fn loaded(&mut self, last_index: u64) {
         self.durable_index = last_index;
     }
 
-    /// The log was replaced by one that a compaction on its way holds. Entries that stay may become
-    /// durable before it does.
+    /// Records that a pending compaction replaces the log, which then ends at `last`. Retained
+    /// entries can become durable before the compaction does.
     pub(super) fn replaced(&mut self, last: Place, is_discarded: bool) {
         if is_discarded {
             self.entries.clear();
@@ -56,7 +56,7 @@ impl Disk {
     }
 }
 
-/// The next in the queue that needs no record above `durable`.
+/// Pops the front of `queue` if its record number is at most `durable`.
 fn next_until<T>(queue: &mut VecDeque<(u64, T)>, durable: u64) -> Option<T> {
     if queue.front()?.0 > durable {
         return None;
@@ -65,19 +65,19 @@ fn next_until<T>(queue: &mut VecDeque<(u64, T)>, durable: u64) -> Option<T> {
 }
 
 impl RaftCore {
-    /// Hands a record to the disk.
+    /// Appends a record to the write-ahead log.
     pub(super) fn record(&mut self, step: &mut Step<'_>, record: &Record) {
         step.effects.push(Effect::Append { record: record::encode(record) });
         self.disk.appended += 1;
     }
 
-    /// Replaces everything on the disk.
+    /// Replaces the whole write-ahead log with `records`.
     pub(super) fn record_compaction(&mut self, step: &mut Step<'_>, records: Vec<Vec<u8>>) {
         step.effects.push(Effect::Compact { records });
         self.disk.appended += 1;
     }
 
-    /// Changes term and vote, in one record.
+    /// Sets the term and vote, and persists both in one record.
     pub(super) fn set_hard(&mut self, step: &mut Step<'_>, term: u64, vote: Option<Text>) {
         self.hard = Hard { term, vote };
         let record = self.hard_record();
@@ -86,7 +86,7 @@ impl RaftCore {
         self.defer(Deferred::Hard(self.hard.clone()));
     }
 
-    /// Term and vote, for the disk.
+    /// Builds the log record for the current term and vote.
     pub(super) fn hard_record(&self) -> Record {
         let Hard { term, vote } = self.hard.clone();
         Record::Hard {
@@ -95,12 +95,12 @@ impl RaftCore {
         }
     }
 
-    /// Counts the own vote of this term once it is durable.
+    /// Counts the candidate's vote for itself once that vote is durable.
     pub(super) fn defer_own_vote(&mut self) {
         self.defer(Deferred::OwnVote { term: self.hard.term });
     }
 
-    /// Adds an entry to the log.
+    /// Appends an entry to the Raft log and persists it.
     pub(super) fn push_entry(&mut self, step: &mut Step<'_>, entry: Entry) {
         self.record(step, &Record::Entry(entry.clone()));
         self.disk.entries.push_back((self.disk.appended, entry.place()));
@@ -120,7 +120,7 @@ impl RaftCore {
         self.log.push(entry);
     }
 
-    /// Removes the entries from an index on.
+    /// Removes the log entries from index `from` onwards.
     pub(super) fn truncate_log(&mut self, step: &mut Step<'_>, from: u64) {
         self.record(step, &Record::Truncate { from });
         self.log.truncate(from);
@@ -153,7 +153,7 @@ impl RaftCore {
     fn carry_out(&mut self, step: &mut Step<'_>, deferred: Deferred) {
         match deferred {
             Deferred::Hard(Hard { term, vote }) => step.trace(RaftEvent::Hard { term, vote }),
-            // What a former term promised means nothing any more.
+            // A deferred message from an earlier term is obsolete.
             Deferred::Send(message) if message.term < self.hard.term => {}
             Deferred::Send(message) => self.let_go(step, message),
             Deferred::OwnVote { term } if term == self.hard.term => {
@@ -167,13 +167,13 @@ impl RaftCore {
         self.disk.waiting.push_back((self.disk.appended, deferred));
     }
 
-    /// Sends what depends on nothing on the disk.
+    /// Sends a message immediately; it must not depend on state that is not yet durable.
     pub(super) fn send(&mut self, step: &mut Step<'_>, to: &Text, body: RaftBody) {
         let message = self.message(to, self.hard.term, body);
         self.let_go(step, message);
     }
 
-    /// The same under another term: a pre-vote, and its grant.
+    /// Sends a message immediately with an explicit term, for pre-votes and their replies.
     pub(super) fn send_with_term(
         &mut self,
         step: &mut Step<'_>,
@@ -185,7 +185,7 @@ impl RaftCore {
         self.let_go(step, message);
     }
 
-    /// Sends once term and vote are durable.
+    /// Sends a message once the current term and vote are durable.
     pub(super) fn send_after_hard(&mut self, step: &mut Step<'_>, to: &Text, body: RaftBody) {
         if self.disk.durable >= self.disk.hard {
             self.send(step, to, body);
@@ -194,7 +194,7 @@ impl RaftCore {
         }
     }
 
-    /// Sends once everything is durable that was handed to the disk until now.
+    /// Sends a message once all records appended so far are durable.
     pub(super) fn send_after_all(&mut self, step: &mut Step<'_>, to: &Text, body: RaftBody) {
         let message = self.message(to, self.hard.term, body);
         if self.disk.durable >= self.disk.appended || self.has(Bug::R03) {
@@ -215,8 +215,7 @@ impl RaftCore {
     }
 
     fn let_go(&mut self, step: &mut Step<'_>, message: RaftMessage) {
-        // A member whose node nobody knows, or that lived on this very node before, cannot be
-        // reached.
+        // Drop messages to a member on an unknown node, or to a former member on this very node.
         let Some(to) = node_of(&self.config.nodes, &message.to).filter(|to| *to != self.config.me)
         else {
             return;
@@ -225,7 +224,7 @@ impl RaftCore {
         step.effects.push(Effect::Send { to, message });
     }
 
-    /// Takes one record of the disk at the start.
+    /// Replays one log record during startup.
     pub(super) fn load_record(&mut self, bytes: &[u8]) -> Result<(), String> {
         match record::decode(bytes)? {
             Record::Identity(identity) => self.load_identity(identity),
@@ -268,7 +267,8 @@ impl RaftCore {
 mod tests {
     use super::*;
 
-    /// They are acknowledged then, so the trace must say before that they are durable.
+    /// Such entries are acknowledged as soon as they are durable, so the trace must report that
+    /// first.
     #[test]
     fn entries_that_stay_behind_a_snapshot_do_not_wait_for_it() {
         let durable_with_the_first_record = |is_discarded| {

@@ -1,6 +1,6 @@
-//! Elections: pre-vote (Ongaro 2014, §9.6), votes (§3.4, §3.6.1), and loyalty to a leader that was
-//! just heard of (§4.2.3), which together with check-quorum in `leader.rs` keeps a half-cut node
-//! from doing harm in either role.
+//! Leader election: pre-vote (Ongaro 2014, §9.6), voting (§3.4, §3.6.1) and leader stickiness
+//! (§4.2.3). Together with check-quorum in `leader.rs`, stickiness keeps a partially partitioned
+//! node from disrupting the cluster, as a follower or as a leader.
 
 use std::collections::BTreeSet;
 
@@ -11,28 +11,28 @@ use crate::core::Now;
 use crate::members::Text;
 use crate::trace::Place;
 
-/// Who said yes so far.
+/// The members that have granted their vote or pre-vote so far.
 #[derive(Debug, Default)]
 pub(super) struct Ballot {
     granted: BTreeSet<Text>,
 }
 
 impl RaftCore {
-    /// Whether this node helps nobody else to power now: it leads, or it heard of a leader less
-    /// than the shortest election timeout ago.
+    /// Returns whether this node withholds its vote (leader stickiness): it is the leader, or heard
+    /// from one within the minimum election timeout.
     pub(super) fn is_loyal(&self, now: Now) -> bool {
         matches!(self.role, Role::Leader(_)) || now.mono_ns < self.loyal_until_ns
     }
 
-    /// Whether a log ends at or behind the end of this one: the later last term wins, then the
-    /// longer log.
+    /// Returns whether a log that ends at this index and term is at least as up to date as the
+    /// local log: the higher last term wins, then the longer log.
     fn is_up_to_date(&self, (index, term): Place) -> bool {
         let (own_index, own_term) = self.log.last();
         (term, index) >= (own_term, own_index) || self.has(Bug::R05)
     }
 
-    /// Whether this node's vote in the present term is free for a candidate, or already the
-    /// candidate's.
+    /// Returns whether this node's vote in the current term is still available or already went to
+    /// `candidate`.
     fn may_vote_for(&self, candidate: &Text) -> bool {
         match &self.hard.vote {
             Some(vote) => vote == candidate || self.has(Bug::R07),
@@ -40,9 +40,9 @@ impl RaftCore {
         }
     }
 
-    /// Whether this node may ask for votes. A voter may, and also who is no voter any more by a
-    /// configuration that it does not know to be committed: the others may need its log to commit
-    /// that (Ongaro 2014, §4.2.2).
+    /// Returns whether this node can start an election. A voter can. So can a node whose removal is
+    /// not known to be committed, because the others may need its log to commit it (Ongaro 2014,
+    /// §4.2.2).
     fn may_stand(&self) -> bool {
         let (index, _) = self.configs.latest();
         let is_perhaps_a_voter =
@@ -50,8 +50,8 @@ impl RaftCore {
         self.acquaintance.is_confirmed && (self.is_voter() || is_perhaps_a_voter)
     }
 
-    /// Time is up: asks whether an election could be won, before disturbing anybody with a new
-    /// term.
+    /// Starts a pre-vote after an election timeout, to learn whether this node could win before it
+    /// increments the term.
     pub(super) fn campaign_first(&mut self, step: &mut Step<'_>) {
         self.reset_election_timer(step.now);
         if !self.may_stand() {
@@ -67,8 +67,8 @@ impl RaftCore {
         self.count_pre_votes(step);
     }
 
-    /// Stands for election in the next term. The own vote is durable before it counts, and before
-    /// anybody is asked.
+    /// Starts an election in the next term. The node's own vote is durable before it counts and
+    /// before any vote request is sent.
     pub(super) fn campaign(&mut self, step: &mut Step<'_>, transfer: bool) {
         self.leader = None;
         self.reset_election_timer(step.now);

@@ -1,7 +1,7 @@
-//! Entries of the log and the commands in them.
+//! Raft log entries and their commands.
 //!
-//! A command is encoded once, where it enters the log; the same text then travels to the peers,
-//! stands on every disk and is what the digest is made of. On the wire and on disk an entry is
+//! A command is encoded once, when it enters the log. The same bytes are then replicated, stored on
+//! every disk and hashed for the digest. On the wire and on disk an entry is
 //! `[index, term, command]`.
 
 use std::collections::BTreeMap;
@@ -17,86 +17,88 @@ use crate::members::Text;
 use crate::message::Part;
 use crate::trace::{Hash64, Origin, Place};
 
-/// What an entry is for. A kind that this build does not know is refused when it is read, never
-/// skipped: nodes must not apply different things.
+/// The payload of a log entry. An unknown kind is a decoding error and is never skipped, because
+/// all nodes must apply the same commands.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Command {
-    /// Begins a term, and tells which life of whose data the leader knows.
+    /// The first entry of a leader's term, which also records the members' data IDs known to the
+    /// leader.
     Noop {
-        /// See [`super::RaftConfig::birth`].
+        /// Each member's data directory ID; see [`super::RaftConfig::birth`].
         births: BTreeMap<Text, u64>,
     },
-    /// Another configuration.
+    /// A new cluster configuration.
     Config(Membership),
     /// Opens a session.
     Open {
         /// The client's name.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         client: Option<Text>,
-        /// The client's number of the request.
+        /// The client's sequence number for the request.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         sequence: Option<u64>,
-        /// Sessions at most. It stands in the entry so that every node closes the same ones.
+        /// Maximum number of sessions. It is stored in the entry so that every node evicts the same
+        /// ones.
         sessions_max: u64,
     },
-    /// Changes the data.
+    /// Modifies the key-value data.
     Write {
         /// The client's name.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         client: Option<Text>,
-        /// The client's number of the request.
+        /// The client's sequence number for the request.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         sequence: Option<u64>,
-        /// The session it belongs to.
+        /// The session that the write belongs to, if any.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         session: Option<u64>,
-        /// What changes.
+        /// The modification to apply.
         operation: Operation,
     },
 }
 
-/// A change of the data.
+/// A modification of the key-value state machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Operation {
     /// Write a key.
     Put {
-        /// The key.
+        /// The key to write.
         key: Text,
-        /// The value.
+        /// The value to write.
         value: Text,
     },
-    /// Write a key if it holds what is expected.
+    /// Compare-and-set: write a key if it holds the expected value.
     Cas {
-        /// The key.
+        /// The key to compare and write.
         key: Text,
-        /// What it must hold; `None`: it must not exist.
+        /// The expected value; `None` means that the key must not exist.
         expect: Option<Text>,
-        /// The value.
+        /// The value to write if the comparison succeeds.
         value: Text,
     },
     /// Remove a key.
     Delete {
-        /// The key.
+        /// The key to remove.
         key: Text,
     },
-    /// Write the key's value with this text at its end.
+    /// Append text to a key's value.
     Append {
-        /// The key.
+        /// The key to append to.
         key: Text,
-        /// The text.
+        /// The text to append.
         value: Text,
     },
-    /// Read and write several keys at once, or none.
+    /// Read and write several keys atomically.
     Transaction {
-        /// What is done, in this order.
+        /// The micro-operations, in execution order.
         parts: Vec<Part>,
     },
 }
 
 impl Operation {
-    /// The request's name.
+    /// Returns the name of the corresponding client request, such as `put`.
     pub fn name(&self) -> &'static str {
         match self {
             Operation::Put { .. } => "put",
@@ -109,7 +111,7 @@ impl Operation {
 }
 
 impl Command {
-    /// The kind as the trace names it.
+    /// Returns the command's kind as named in the trace.
     pub fn kind(&self) -> &'static str {
         match self {
             Command::Noop { .. } => "noop",
@@ -119,7 +121,8 @@ impl Command {
         }
     }
 
-    /// Who asked for it.
+    /// Returns the client, sequence number and session that issued the command; empty for internal
+    /// commands.
     pub fn origin(&self) -> Origin {
         match self {
             Command::Noop { .. } | Command::Config(_) => Origin::default(),
@@ -132,7 +135,7 @@ impl Command {
         }
     }
 
-    /// The name of the request that it came from.
+    /// Returns the name of the client request that produced the command.
     pub fn request(&self) -> &'static str {
         match self {
             Command::Noop { .. } => "noop",
@@ -143,7 +146,7 @@ impl Command {
     }
 }
 
-/// An entry of the log. Cheap to clone.
+/// A Raft log entry; cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Entry(Arc<Content>);
 
@@ -157,7 +160,7 @@ struct Content {
 }
 
 impl Entry {
-    /// A new entry.
+    /// Creates an entry, which encodes `command` and computes its digest.
     pub fn new(index: u64, term: u64, command: Command) -> Entry {
         let text = to_raw_value(&command).expect("a command is plain data");
         Entry::of(index, term, command, text)
@@ -168,32 +171,32 @@ impl Entry {
         Entry(Arc::new(Content { index, term, command, text, digest }))
     }
 
-    /// Its place in the log, from 1.
+    /// Returns the entry's log index, starting at 1.
     pub fn index(&self) -> u64 {
         self.0.index
     }
 
-    /// The term of the leader that made it.
+    /// Returns the term of the leader that created the entry.
     pub fn term(&self) -> u64 {
         self.0.term
     }
 
-    /// Both.
+    /// Returns the entry's index and term.
     pub fn place(&self) -> Place {
         (self.0.index, self.0.term)
     }
 
-    /// What it is for.
+    /// Returns the decoded command.
     pub fn command(&self) -> &Command {
         &self.0.command
     }
 
-    /// FNV-1a of the encoded command.
+    /// Returns the FNV-1a hash of the encoded command.
     pub fn digest(&self) -> Hash64 {
         Hash64(self.0.digest)
     }
 
-    /// Bytes of the encoded command.
+    /// Returns the length of the encoded command in bytes.
     pub fn byte_count(&self) -> usize {
         self.0.text.get().len()
     }

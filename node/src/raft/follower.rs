@@ -1,5 +1,5 @@
-//! A follower: takes the leader's entries, says durably what it has, and where the logs part
-//! (Ongaro and Ousterhout 2014, §5.3).
+//! The follower's side of log replication: appends the leader's entries, acknowledges them once
+//! they are durable, and reports where the logs diverge (Ongaro and Ousterhout 2014, §5.3).
 
 use super::core::{RaftCore, Role, Step};
 use super::entry::Entry;
@@ -9,7 +9,8 @@ use crate::members::Text;
 use crate::trace::Place;
 
 impl RaftCore {
-    /// A message of this term's leader: false if it cannot be, because this node leads the term.
+    /// Accepts `leader` as the current term's leader and resets the election timer. Returns false
+    /// if this node is itself the leader of the term.
     pub(super) fn follow(&mut self, step: &mut Step<'_>, leader: &Text) -> bool {
         match self.role {
             Role::Leader(_) => return false,
@@ -32,7 +33,7 @@ impl RaftCore {
         commit: u64,
     ) {
         let base = self.log.base();
-        // What is compacted was committed: it is the leader's too.
+        // Compacted entries were committed, so they match the leader's log.
         let is_behind_base = prev.0 < base.0;
         let is_there =
             self.log.holds(prev) || (self.has(Bug::R10) && self.log.term_at(prev.0).is_some());
@@ -49,21 +50,22 @@ impl RaftCore {
         self.send_after_all(step, from, RaftBody::Appended { last });
     }
 
-    /// Takes an entry whose predecessor is the leader's: what conflicts with it goes, and nothing
-    /// else.
+    /// Appends an entry whose predecessor matches the leader's log. Truncates the log only if an
+    /// existing entry conflicts.
     fn take_entry(&mut self, step: &mut Step<'_>, entry: Entry) {
         match self.log.term_at(entry.index()) {
             Some(term) if term == entry.term() && !self.has(Bug::R11) => return,
             Some(_) => self.truncate_log(step, entry.index()),
             None => {}
         }
-        // A gap comes of no leader of ours.
+        // A correct leader never sends a gap; ignore such an entry.
         if entry.index() == self.log.last_index() + 1 {
             self.push_entry(step, entry);
         }
     }
 
-    /// Says where to go on: the whole conflicting term is skipped at once (§5.3, end).
+    /// Rejects an append, with a hint that lets the leader skip the whole conflicting term (§5.3,
+    /// end).
     fn reject(&mut self, step: &mut Step<'_>, from: &Text, prev: u64) {
         let conflict_term = self.log.term_at(prev);
         let conflict_index = match conflict_term {
@@ -88,11 +90,11 @@ impl RaftCore {
         self.send_after_hard(step, from, RaftBody::HeartbeatReply { round });
     }
 
-    /// The leader committed up to here, and up to here the logs are the same.
+    /// Advances the commit index to `to`, up to which the leader has committed and both logs match.
     fn commit_with_the_leader(&mut self, step: &mut Step<'_>, to: u64) {
         let to = if self.has(Bug::R13) { to.min(self.log.last_index()) } else { to };
-        // The second half repeats what the leader promises: it names no index that is not known to
-        // be here.
+        // The check against the last index is redundant: the leader never names an index that this
+        // follower is not known to have.
         if to > self.commit && (to <= self.log.last_index() || self.has(Bug::C1)) {
             self.advance_commit(step, to, "leader");
         }

@@ -1,6 +1,6 @@
-//! Reads at nodes that do not lead (Ongaro 2014, §6.4, last paragraph): the leader names an index
-//! that it has confirmed, and the node answers from its own state once it has applied that much. So
-//! every member serves, and its state is seen by clients.
+//! Follower reads (Ongaro 2014, §6.4, last paragraph). The follower asks the leader for a confirmed
+//! read index, and responds from its own state once it has applied that index. Every member thus
+//! serves reads, which exposes its state to clients.
 
 use std::collections::BTreeMap;
 
@@ -10,34 +10,34 @@ use super::reads::Asker;
 use crate::core::Now;
 use crate::members::Text;
 
-/// A question is asked again after so many heartbeats without an answer: it or the answer is lost.
+/// Number of heartbeat intervals after which an unanswered read-index request is resent.
 const PATIENCE_HEARTBEATS: u64 = 3;
 
-/// Reads that wait for the leader's word.
+/// The reads on a follower that wait for a read index, or for that index to be applied.
 #[derive(Debug, Default)]
 pub(super) struct Forwarded {
-    /// They arrived after the question that is on its way.
+    /// Reads that arrived after the in-flight read-index request was sent.
     waiting: Vec<u64>,
     asked: Option<Question>,
-    /// Questions of this life.
+    /// Number of read-index requests in this incarnation.
     asked_count: u64,
-    /// They know their index, and wait until it is applied.
+    /// Reads that wait for their read index to be applied, by that index.
     named: BTreeMap<u64, Vec<u64>>,
 }
 
-/// A question to the leader.
+/// A follower's request to the leader for a read index.
 #[derive(Debug)]
 struct Question {
-    /// Unique over all lives of this node: the answer to an older question names an index that may
-    /// be too old.
+    /// Unique across this node's incarnations, because the response to an older request could carry
+    /// a stale index.
     id: u64,
     asked_ns: u64,
-    /// The reads that had arrived before.
+    /// The reads that arrived before the request was first sent.
     reads: Vec<u64>,
 }
 
 impl Forwarded {
-    /// When the question is to be asked again, if there is one.
+    /// Returns the time at which the in-flight request, if any, must be resent.
     pub(super) fn wake_at_ns(&self, heartbeat_ns: u64) -> Option<u64> {
         let question = self.asked.as_ref()?;
         Some(question.asked_ns.saturating_add(heartbeat_ns.saturating_mul(PATIENCE_HEARTBEATS)))
@@ -47,7 +47,7 @@ impl Forwarded {
         self.waiting.push(read);
     }
 
-    /// Every read that waits here, in whatever stage.
+    /// Removes and returns all waiting reads, from every stage.
     pub(super) fn take_all(&mut self) -> Vec<u64> {
         let mut reads = std::mem::take(&mut self.waiting);
         reads.extend(self.asked.take().into_iter().flat_map(|question| question.reads));
@@ -58,8 +58,8 @@ impl Forwarded {
 }
 
 impl RaftCore {
-    /// Asks the leader, unless a question is on its way. One question serves all reads that had
-    /// arrived before it.
+    /// Requests a read index from the leader, unless a request is in flight. One request serves all
+    /// reads that arrived before it.
     pub(super) fn ask_leader(&mut self, step: &mut Step<'_>) {
         let Some(leader) = self.leader.clone() else { return };
         let forwarded = &mut self.reads.forwarded;
@@ -76,11 +76,11 @@ impl RaftCore {
         self.send(step, &leader, RaftBody::AskIndex { id });
     }
 
-    /// Repeats a question whose answer is late. It keeps its number: on a slow link the first answer
-    /// is on its way, and every answer names an index of after the question's reads had arrived.
+    /// Resends an overdue read-index request. It keeps its ID, because on a slow link the first
+    /// response may still arrive, and any response is recent enough for the request's reads.
     fn ask_again(&mut self, step: &mut Step<'_>) {
         let Some(leader) = self.leader.clone() else {
-            // There is nobody to ask: the reads wait for the next leader, and no timer for them.
+            // No leader is known, so the reads wait for the next one, without a retry timer.
             let forwarded = &mut self.reads.forwarded;
             let late = forwarded.asked.take().map(|question| question.reads).unwrap_or_default();
             return forwarded.waiting.extend(late);
@@ -91,14 +91,15 @@ impl RaftCore {
         self.send(step, &leader, RaftBody::AskIndex { id });
     }
 
-    /// A member asks for an index: a read like any other, but for who is answered.
+    /// Handles a follower's read-index request, which the leader confirms like a client's read.
     pub(super) fn on_ask_index(&mut self, step: &mut Step<'_>, from: Text, id: u64) {
         if self.leading().is_some() {
             self.begin_confirmed_read(step, Asker::Member { member: from, id });
         }
     }
 
-    /// The leader names an index: what was committed after these reads had begun.
+    /// Handles the leader's read index, which covers everything committed before the request's
+    /// reads began.
     pub(super) fn on_index(&mut self, step: &mut Step<'_>, id: u64, index: u64) {
         let forwarded = &mut self.reads.forwarded;
         let Some(question) = forwarded.asked.take_if(|question| question.id == id) else {
@@ -109,7 +110,7 @@ impl RaftCore {
         self.ask_leader(step);
     }
 
-    /// Answers the reads whose index this node has applied.
+    /// Serves the follower reads whose read index this node has applied.
     pub(super) fn serve_what_is_applied(&mut self, step: &mut Step<'_>) {
         while let Some(entry) =
             self.reads.forwarded.named.first_entry().filter(|entry| *entry.key() <= self.applied)
@@ -119,10 +120,10 @@ impl RaftCore {
         }
     }
 
-    /// What to do about reads that wait for a leader when time passes or roles change.
+    /// Advances the follower reads after time has passed or the role has changed.
     pub(super) fn tend_forwarded(&mut self, step: &mut Step<'_>) {
         if self.leading().is_some() {
-            // It is the one to ask now.
+            // This node has become the leader, so it confirms the reads itself.
             let reads = self.reads.forwarded.take_all();
             self.reads.wait(reads);
             return self.ask_for_reads(step);

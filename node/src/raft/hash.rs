@@ -1,21 +1,21 @@
-//! The hash of entries and of the state: 64-bit FNV-1a (Fowler, Noll, Vo; draft-eastlake-fnv),
-//! which any language writes in three lines.
+//! The hash for log entries and the state machine: 64-bit FNV-1a (Fowler, Noll, Vo;
+//! draft-eastlake-fnv), which takes three lines to implement in any language.
 
 const OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
 const PRIME: u64 = 0x0000_0100_0000_01b3;
 
-/// FNV-1a over bytes.
+/// Returns the 64-bit FNV-1a hash of `bytes`.
 pub fn fnv1a(bytes: &[u8]) -> u64 {
     extend(OFFSET_BASIS, bytes)
 }
 
-/// FNV-1a that goes on.
+/// Continues the FNV-1a hash `hash` with more bytes.
 pub(super) fn extend(hash: u64, bytes: &[u8]) -> u64 {
     bytes.iter().fold(hash, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(PRIME))
 }
 
-/// Spreads a hash over all bits (the finalizer of SplitMix64, Steele et al. 2014), so that a sum of
-/// many says whether all are equal.
+/// Mixes the bits of a hash with the SplitMix64 finalizer (Steele et al. 2014), so that a sum of
+/// such hashes is a reliable fingerprint of a set.
 pub(super) fn spread(hash: u64) -> u64 {
     let hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

@@ -1,13 +1,15 @@
-//! Who is who: a member that lost its data must not come back under its old id, for it has
-//! forgotten its votes and acknowledgements.
+//! Detects a member that lost its data and rejoins under its old ID. That would be unsafe, because
+//! the member has forgotten its votes and acknowledgements.
 //!
-//! Each data folder gets a random number at its birth, which stands in every message. Members write
-//! down the birth of everybody they meet, and the leader tells all births in the entry that begins
-//! its term. Who shows another birth than the known one is a stranger: it gets told and ends. A
-//! folder that is new takes no part before enough other members said that they know no older one.
-//! What remains: a member that lost its data and reaches only members that never heard of its first
-//! life, directly or by a leader. For three nodes no rule could close that gap and let two of them
-//! start alone.
+//! Each new data directory gets a random number, its birth ID, which every message carries. Members
+//! persist the birth ID of each peer they meet, and a leader lists all birth IDs in the first entry
+//! of its term. A sender whose birth ID differs from the known one receives `Stranger` and stops. A
+//! node with a new directory takes no part in Raft until enough peers confirm that they know of no
+//! older one.
+//!
+//! One gap remains: a member that lost its data and reaches only peers that never learned its first
+//! birth ID, directly or from a leader. With three nodes, no rule can close that gap and still let
+//! two of them start alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,17 +21,17 @@ use super::record::{Identity, Record};
 use crate::core::Effect;
 use crate::members::{NodeIndex, Text};
 
-/// Who this member is and whom it knows.
+/// This member's identity and the birth IDs (data directory IDs) of its peers.
 #[derive(Debug)]
 pub(super) struct Acquaintance {
     pub(super) identity: Identity,
-    /// False until the disk told of an earlier start.
+    /// True once an identity has been loaded or created.
     is_loaded: bool,
-    /// Births of the others.
+    /// Birth ID of each known peer.
     pub(super) births: BTreeMap<Text, u64>,
     /// Whether this member may vote and acknowledge.
     pub(super) is_confirmed: bool,
-    /// Who knows no older data of this member.
+    /// Peers that know of no older data directory of this member.
     confirmed_by: BTreeSet<Text>,
     introduce_at_ns: u64,
 }
@@ -63,7 +65,7 @@ impl RaftCore {
         self.acquaintance.is_loaded = true;
     }
 
-    /// The disk is read: true if it held nothing, so that this is a new member.
+    /// Adopts the configured identity if the disk held none. Returns true in that case.
     pub(super) fn settle_identity(&mut self) -> bool {
         let is_new = !self.acquaintance.is_loaded;
         if is_new {
@@ -72,13 +74,14 @@ impl RaftCore {
         is_new
     }
 
-    /// Makes the birth durable before anybody hears of it.
+    /// Persists this member's identity before any peer learns of it.
     pub(super) fn record_identity(&mut self, step: &mut Step<'_>) {
         self.record(step, &Record::Identity(self.acquaintance.identity.clone()));
         self.confirm_if_known(step);
     }
 
-    /// How many others must know nothing: with this member a majority of the first voters.
+    /// Returns the number of peers that must confirm: with this member, a majority of the initial
+    /// voters.
     fn answers_needed(&self) -> usize {
         let is_alone = !self.config.join && self.config.voters.len() == 1;
         if is_alone { 0 } else { (self.config.voters.len() / 2).max(1) }
@@ -93,7 +96,8 @@ impl RaftCore {
         }
     }
 
-    /// Asks everybody again.
+    /// Resends `Introduce` to all peers, once per election timeout, until the identity is
+    /// confirmed.
     pub(super) fn introduce_again(&mut self, step: &mut Step<'_>) {
         if self.acquaintance.is_confirmed || step.now.mono_ns < self.acquaintance.introduce_at_ns {
             return;
@@ -104,7 +108,8 @@ impl RaftCore {
         }
     }
 
-    /// Asks one node, whichever member it is.
+    /// Sends `Introduce` to a node, whatever its member ID, unless the identity is already
+    /// confirmed.
     pub(super) fn introduce_to(&mut self, step: &mut Step<'_>, peer: NodeIndex) {
         if !self.acquaintance.is_confirmed && peer != self.config.me {
             let to = self.config.nodes.name(peer).clone();
@@ -112,7 +117,8 @@ impl RaftCore {
         }
     }
 
-    /// Handles what is about births; true if there is nothing else to do with the message.
+    /// Checks the sender's birth ID and handles identity messages. Returns true if the message
+    /// needs no further handling.
     pub(super) fn is_about_identity(
         &mut self,
         step: &mut Step<'_>,
@@ -141,7 +147,7 @@ impl RaftCore {
         true
     }
 
-    /// Whether a member's data are those that are known, or the first that are heard of.
+    /// Returns whether `birth` matches the member's known birth ID. Records it on first contact.
     fn is_known_as(&mut self, step: &mut Step<'_>, member: &Text, birth: u64) -> bool {
         if member == self.member() {
             return birth == self.acquaintance.identity.birth;
@@ -156,14 +162,15 @@ impl RaftCore {
         }
     }
 
-    /// The births that a leader tells.
+    /// Returns the birth IDs of all known members, including this one, for the leader's no-op
+    /// entry.
     pub(super) fn births_known(&self) -> BTreeMap<Text, u64> {
         let mut births = self.acquaintance.births.clone();
         births.insert(self.member().clone(), self.acquaintance.identity.birth);
         births
     }
 
-    /// Takes note of what a leader told.
+    /// Records the birth IDs from a leader's no-op entry.
     pub(super) fn learn_births(&mut self, step: &mut Step<'_>, births: &BTreeMap<Text, u64>) {
         for (member, birth) in births {
             if member != self.member() {

@@ -1,4 +1,4 @@
-//! A leader: what it sends to whom, what it counts as committed, and when it gives up.
+//! Implements the Raft leader: log replication, commitment, heartbeats and check-quorum.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,21 +14,21 @@ use crate::bugs::Bug;
 use crate::core::Now;
 use crate::members::{NodeIndex, Text};
 
-/// Appends without an answer at most. Two keep the line busy; what comes meanwhile shares the next
-/// one.
+/// Maximum unacknowledged appends per follower. Two keep the link busy; entries that arrive
+/// meanwhile are batched into the next append.
 const FLYING_MAX: usize = 2;
 
-/// Bytes of entries in one append, about. One entry may be longer, and fits into a frame alone.
+/// Approximate size limit of one append. A larger entry is sent alone and still fits in a frame.
 const APPEND_BYTES_MAX: usize = 256 << 10;
 
-/// Heartbeats without an answer after which entries are sent again.
+/// Number of heartbeat intervals without a response after which entries are retransmitted.
 const SILENT_HEARTBEATS: u64 = 3;
 
-/// What a leader keeps for its term.
+/// Volatile state of a leader, valid for one term.
 #[derive(Debug)]
 pub(super) struct Leader {
     pub(super) progress: BTreeMap<Text, Progress>,
-    /// The entry that began the term: before it is committed the leader does not know what is.
+    /// Index of the term's no-op entry. The commit index may be stale until that entry commits.
     pub(super) first_index: u64,
     heartbeat_at_ns: u64,
     pub(super) rounds: Rounds,
@@ -36,30 +36,30 @@ pub(super) struct Leader {
     pub(super) transfer: Option<Transfer>,
 }
 
-/// What a leader knows of another member.
+/// The leader's replication state for one follower.
 #[derive(Debug)]
 pub(super) struct Progress {
-    /// The logs are the same up to here, durably there.
+    /// Highest index known to be durably replicated on the follower.
     pub(super) matched: u64,
-    /// The next entry to send.
+    /// Index of the next entry to send.
     next: u64,
     flow: Flow,
-    /// When it was last heard of.
+    /// Time of the follower's latest response.
     heard_ns: u64,
-    /// When entries were last sent or acknowledged.
+    /// Time at which entries were last sent or acknowledged.
     moved_ns: u64,
-    /// The latest round it answered.
+    /// Latest heartbeat round that the follower acknowledged.
     pub(super) round: u64,
 }
 
-/// How entries are sent.
+/// The way a leader replicates to one follower.
 #[derive(Debug)]
 enum Flow {
-    /// One append at a time, until it is known where the logs meet.
+    /// Sends one append at a time until the point where the logs match is found.
     Probe { is_sent: bool },
-    /// One after the other, without waiting: the last index of each append on its way.
+    /// Pipelines appends. Holds the last index of each unacknowledged append.
     Stream { flying: VecDeque<u64> },
-    /// What it needs is compacted: a snapshot instead.
+    /// Sends a snapshot, because the entries that the follower needs are compacted.
     Install(Delivery),
 }
 
@@ -87,7 +87,7 @@ impl Progress {
         }
     }
 
-    /// Starts over behind what is known to be there.
+    /// Resumes probing from the entry after the match index.
     fn probe_again(&mut self) {
         self.next = self.matched + 1;
         self.flow = Flow::Probe { is_sent: false };
@@ -109,7 +109,8 @@ impl RaftCore {
         }
     }
 
-    /// Takes office: the first entry of the term commits what former terms left (§5.4.2).
+    /// Becomes leader and appends a no-op entry, which commits the entries of earlier terms
+    /// (§5.4.2).
     pub(super) fn lead(&mut self, step: &mut Step<'_>) {
         let leader = Leader {
             progress: BTreeMap::new(),
@@ -125,13 +126,13 @@ impl RaftCore {
         self.propose(step, Command::Noop { births });
     }
 
-    /// Adds an entry of this leader's term to the log and sends it.
+    /// Appends a command to the log in the current term and replicates it.
     pub(super) fn propose(&mut self, step: &mut Step<'_>, command: Command) {
         let entry = Entry::new(self.log.last_index() + 1, self.hard.term, command);
         self.propose_entry(step, entry);
     }
 
-    /// The same for an entry that is made already.
+    /// Appends an already built entry to the log and replicates it.
     pub(super) fn propose_entry(&mut self, step: &mut Step<'_>, entry: Entry) {
         let is_about_members = matches!(entry.command(), Command::Noop { .. } | Command::Config(_));
         self.push_entry(step, entry);
@@ -141,7 +142,7 @@ impl RaftCore {
         self.replicate_to_all(step);
     }
 
-    /// Keeps a progress for everybody in the newest configuration, and for nobody else.
+    /// Adds and removes progress entries to match the members of the latest configuration.
     fn know_everybody(&mut self, now: Now) {
         let own = self.member().clone();
         let last_index = self.log.last_index();
@@ -163,7 +164,7 @@ impl RaftCore {
         self.leading().map(|leader| leader.progress.keys().cloned().collect()).unwrap_or_default()
     }
 
-    /// Sends a member what it may be sent now.
+    /// Sends a follower as many appends as flow control allows, or starts a snapshot transfer.
     fn replicate(&mut self, step: &mut Step<'_>, to: &Text) {
         while let Some((from, needs_snapshot)) = self.next_to_send(to) {
             if needs_snapshot {
@@ -187,8 +188,8 @@ impl RaftCore {
         }
     }
 
-    /// The next entry for a member, if something may be sent to it now; true if only a snapshot
-    /// helps.
+    /// Returns the follower's next index and whether it needs a snapshot, or `None` if nothing may
+    /// be sent now.
     fn next_to_send(&self, to: &Text) -> Option<(u64, bool)> {
         let progress = self.leading()?.progress.get(to)?;
         let may_send = match &progress.flow {
@@ -205,7 +206,6 @@ impl RaftCore {
         self.leader_mut()?.progress.get_mut(member)
     }
 
-    /// Begins to send a snapshot.
     fn deliver(&mut self, step: &mut Step<'_>, to: &Text) {
         let delivery = Delivery::new(&self.snapshot);
         let Some(progress) = self.progress_mut(to) else { return };
@@ -238,7 +238,7 @@ impl RaftCore {
         }
     }
 
-    /// A member has everything up to here, durably.
+    /// Handles a follower's acknowledgement that its log is durable up to `last`.
     pub(super) fn on_appended(&mut self, step: &mut Step<'_>, from: &Text, last: (u64, u64)) {
         self.hear(step.now, from);
         let Some(progress) = self.progress_mut(from) else { return };
@@ -262,7 +262,7 @@ impl RaftCore {
         self.drive_transfer(step);
     }
 
-    /// A member's log parts from ours before what was sent: goes back by whole terms.
+    /// Handles a rejected append by moving the follower's next index back a whole term at a time.
     pub(super) fn on_rejected(
         &mut self,
         step: &mut Step<'_>,
@@ -287,22 +287,22 @@ impl RaftCore {
         }
     }
 
-    /// Who must agree, to elections and to entries: the latest configuration in the log.
+    /// Returns the configuration that decides elections and commitment: the latest one in the log.
     pub(super) fn quorums(&self) -> Membership {
         let (_, membership) = self.configs.latest();
         if self.has(Bug::R31) { membership.leave() } else { membership.clone() }
     }
 
-    /// Whether everything up to an index is committed because a quorum holds it: only if the entry
-    /// there is of the present term, for one of a former term may still be overwritten (Ongaro and
+    /// Returns whether an index that a quorum holds may be committed. Its entry must be of the
+    /// current term, because an entry of an earlier term can still be overwritten (Ongaro and
     /// Ousterhout 2014, §5.4.2, Figure 8).
     fn is_committed_by_counting(&self, index: u64) -> bool {
         index > self.commit
             && (self.log.term_at(index) == Some(self.hard.term) || self.has(Bug::R04))
     }
 
-    /// Commits what a quorum holds durably. This node counts like the others, by what its own disk
-    /// holds.
+    /// Commits the entries that a quorum holds durably. The leader counts its own durable index
+    /// only.
     pub(super) fn commit_what_is_counted(&mut self, step: &mut Step<'_>) {
         let Some(leader) = self.leading() else { return };
         let own = self.member();
@@ -324,8 +324,8 @@ impl RaftCore {
         self.ask_for_reads(step);
     }
 
-    /// Whether an entry of this leader's own term is committed: only then it knows what was
-    /// committed before.
+    /// Returns whether this leader has committed an entry of its own term. Until then, its commit
+    /// index may be stale.
     pub(super) fn has_committed_in_its_term(&self) -> bool {
         self.leading().is_some_and(|leader| self.commit >= leader.first_index)
     }
@@ -343,7 +343,7 @@ impl RaftCore {
         self.settle_rounds(step);
     }
 
-    /// Tells everybody that this leader is there, in a new round.
+    /// Starts a new heartbeat round and sends a heartbeat to every follower.
     pub(super) fn send_heartbeats(&mut self, step: &mut Step<'_>) {
         let (now, commit) = (step.now, self.commit);
         let heartbeat_at_ns = now.mono_ns.saturating_add(self.heartbeat_ns());
@@ -356,20 +356,20 @@ impl RaftCore {
             .map(|(member, progress)| (member.clone(), progress.matched))
             .collect();
         for (member, matched) in receivers {
-            // Never more than it acknowledged: behind that its log may be another.
+            // Cap at the match index: beyond it, the follower's log may differ from the leader's.
             let commit = if self.has(Bug::R13) { commit } else { commit.min(matched) };
             self.send(step, &member, RaftBody::Heartbeat { commit, round });
         }
     }
 
-    /// What a leader does when time passes.
+    /// Runs the leader's timers: deadlines, check-quorum, heartbeats and retransmission.
     pub(super) fn keep_leading(&mut self, step: &mut Step<'_>) {
         let now_ns = step.now.mono_ns;
         self.end_late_transfer(step);
         self.end_late_change(step);
         if self.leading().is_some_and(|leader| now_ns >= leader.heartbeat_at_ns) {
             if !self.is_heard(step.now) {
-                // Behind a one-way cut a leader would else be useless for ever.
+                // Step down, or a leader behind a one-way partition would block progress forever.
                 return self.become_follower(step, self.hard.term, None);
             }
             self.send_heartbeats(step);
@@ -381,7 +381,7 @@ impl RaftCore {
         }
     }
 
-    /// Check-quorum: whether a quorum was heard of within an election timeout.
+    /// Returns whether a quorum responded within the last election timeout (check-quorum).
     fn is_heard(&self, now: Now) -> bool {
         let Some(leader) = self.leading() else { return false };
         let since_ns = now.mono_ns.saturating_sub(self.election_ns());
@@ -392,7 +392,7 @@ impl RaftCore {
         self.configs.latest().1.is_quorum(is_heard)
     }
 
-    /// How far the slowest member is of those that were heard of within an election timeout.
+    /// Returns the lowest match index among followers that responded within an election timeout.
     pub(super) fn slowest_heard(&self, now: Now) -> Option<u64> {
         let since_ns = now.mono_ns.saturating_sub(self.election_ns());
         let heard =
@@ -415,7 +415,7 @@ impl RaftCore {
         }
     }
 
-    /// What was sent to this member may be lost.
+    /// Resends the unacknowledged entries or snapshot chunk, which may have been lost.
     fn send_again(&mut self, step: &mut Step<'_>, to: &Text) {
         let Some(progress) = self.progress_mut(to) else { return };
         progress.moved_ns = step.now.mono_ns;
@@ -427,7 +427,7 @@ impl RaftCore {
         self.replicate(step, to);
     }
 
-    /// A link was made.
+    /// Retransmits to the members on node `peer` after its link is established.
     pub(super) fn send_again_to(&mut self, step: &mut Step<'_>, peer: NodeIndex) {
         for member in self.peers() {
             if super::config::node_of(&self.config.nodes, &member) == Some(peer) {

@@ -1,4 +1,4 @@
-//! The log in memory: the entries that are not compacted away.
+//! Holds the uncompacted entries of the Raft log in memory.
 
 use std::collections::VecDeque;
 
@@ -13,12 +13,12 @@ pub(super) struct RaftLog {
 }
 
 impl RaftLog {
-    /// The last entry that is not here any more; (0, 0) before the first.
+    /// Returns the index and term of the last compacted entry, or (0, 0) if there is none.
     pub(super) fn base(&self) -> Place {
         self.base
     }
 
-    /// The last entry; the base if there is none.
+    /// Returns the index and term of the last entry, or the base if the log is empty.
     pub(super) fn last(&self) -> Place {
         self.entries.back().map_or(self.base, Entry::place)
     }
@@ -35,7 +35,7 @@ impl RaftLog {
         self.entries.get(self.offset(index)?)
     }
 
-    /// The term at an index; known for the base too.
+    /// Returns the term of the entry at `index`, which may be the base.
     pub(super) fn term_at(&self, index: u64) -> Option<u64> {
         if index == self.base.0 {
             return Some(self.base.1);
@@ -43,12 +43,13 @@ impl RaftLog {
         self.entry(index).map(Entry::term)
     }
 
-    /// Whether the entry there has this term.
+    /// Returns whether the log has an entry with this index and term.
     pub(super) fn holds(&self, (index, term): Place) -> bool {
         self.term_at(index) == Some(term)
     }
 
-    /// Entries from an index on, at least one if there is one, together at most about `bytes_max`.
+    /// Returns entries starting at `from`, up to `bytes_max` in total. The first may exceed the
+    /// limit.
     pub(super) fn batch(&self, from: u64, bytes_max: usize) -> Vec<Entry> {
         let mut bytes = 0;
         let start = self.offset(from).unwrap_or(self.entries.len()).min(self.entries.len());
@@ -63,23 +64,21 @@ impl RaftLog {
             .collect()
     }
 
-    /// All entries.
     pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {
         self.entries.iter()
     }
 
-    /// Adds the next entry.
     pub(super) fn push(&mut self, entry: Entry) {
         self.entries.push_back(entry);
     }
 
-    /// Removes the entries from an index on.
+    /// Removes the entries at index `from` and later.
     pub(super) fn truncate(&mut self, from: u64) {
         self.entries.truncate(self.offset(from).unwrap_or(0));
     }
 
-    /// Removes the entries up to an index, which becomes the base. Does nothing if the index is not
-    /// here.
+    /// Removes the entries up to index `to`, which becomes the base. Does nothing if `to` is not in
+    /// the log.
     pub(super) fn compact(&mut self, to: u64) {
         let (Some(term), Some(offset)) = (self.term_at(to), self.offset(to)) else {
             return;
@@ -88,13 +87,13 @@ impl RaftLog {
         self.base = (to, term);
     }
 
-    /// Removes everything: the log goes on behind this place.
+    /// Removes all entries, so that the log continues after `base`.
     pub(super) fn reset(&mut self, base: Place) {
         self.entries.clear();
         self.base = base;
     }
 
-    /// The first entry of the term that stands at an index, as far back as the log goes.
+    /// Returns the first uncompacted index that has the same term as the entry at `index`.
     pub(super) fn first_of_term_at(&self, index: u64) -> u64 {
         let term = self.term_at(index);
         let mut first = index;
@@ -104,7 +103,7 @@ impl RaftLog {
         first
     }
 
-    /// The last entry of a term, if there is one. Terms never fall along a log.
+    /// Returns the last index of `term`, if any. Relies on terms never decreasing along the log.
     pub(super) fn last_of_term(&self, term: u64) -> Option<u64> {
         let count = self.entries.partition_point(|entry| entry.term() <= term);
         let place = if count == 0 { self.base } else { self.entries[count - 1].place() };

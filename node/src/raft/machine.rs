@@ -1,5 +1,5 @@
-//! The state machine: what the committed commands add up to. The same on every node that applied
-//! the same entries.
+//! Implements the replicated key-value state machine. Nodes that applied the same entries have the
+//! same state.
 
 use std::collections::BTreeMap;
 
@@ -14,62 +14,62 @@ use crate::message::{FORMAT_VERSION, Outcome, is_readable};
 use crate::trace::{Hash64, Place};
 use crate::version::Version;
 
-/// The longest value an append may make, and the most that a transaction may read, in bytes: even if
-/// every byte must be escaped, the reply fits into a frame.
+/// Size limit for the result of an append and for the total that a transaction reads. The reply
+/// fits in a frame even if every byte must be escaped.
 pub(super) const APPENDED_BYTES_MAX: usize = 128 << 10;
 
-/// What a key holds, and the entry that wrote it.
+/// A key's value and the log entry that wrote it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Held {
-    /// The value.
+    /// The key's current value.
     pub value: Text,
-    /// (index, term) of the entry.
+    /// Index and term of the entry that wrote the value.
     pub at: Place,
 }
 
-/// The answer to a command: part of the state, for a retry gets it again.
+/// The result of a command. It is part of the replicated state, because a retry must get it again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Answer {
-    /// Done.
+    /// The put, append or delete took effect.
     Stored {
-        /// The entry that did it.
+        /// The log entry that made the change.
         at: Place,
     },
-    /// Compared, and swapped or not.
+    /// The result of a compare-and-set.
     Cas {
-        /// Whether it was swapped.
+        /// Whether the comparison succeeded and the value was replaced.
         swapped: bool,
-        /// What the key held before.
+        /// The key's value before the command.
         seen: Option<Text>,
-        /// The entry that wrote what it holds now.
+        /// The log entry that wrote the key's current value.
         at: Option<Place>,
     },
-    /// A transaction happened or not.
+    /// The result of a transaction.
     Transaction {
-        /// Whether it happened.
+        /// Whether the transaction took effect.
         committed: bool,
-        /// For each part, the value it read.
+        /// The value that each step read; `None` for a write or a missing key.
         seen: Vec<Option<Text>>,
-        /// The entry that decided it.
+        /// The log position at which the transaction ran.
         at: Place,
     },
-    /// A session is open.
+    /// A session was opened.
     Opened {
-        /// Its number.
+        /// The session ID: the index of the entry that opened it.
         id: u64,
     },
     /// The value would be too long; nothing changed.
     TooLarge {},
-    /// The session is closed or the sequence too old: nothing changed now, and nobody knows about
-    /// before.
+    /// The session is closed or the sequence number is too old. This attempt changed nothing, but
+    /// an earlier attempt may have taken effect.
     Expired {},
-    /// Not from a client.
+    /// The entry was a no-op or a configuration, so no client awaits a result.
     Nothing {},
 }
 
 impl Answer {
-    /// What the client is told.
+    /// Converts this result to the outcome that is sent to the client.
     pub fn outcome(&self) -> Outcome {
         match self {
             Answer::Stored { at } => Outcome::Stored { version: version(*at) },
@@ -102,51 +102,51 @@ impl Answer {
     }
 }
 
-/// The version that clients see: the place in the log.
+/// Converts a log position to the version that clients see.
 pub(super) fn version((index, term): Place) -> Version {
     Version { counter: index, node: "log".into(), incarnation: term, sequence: 0 }
 }
 
-/// What applying an entry did.
+/// The result of applying one log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// For the client.
+    /// The result to send to the client.
     pub answer: Answer,
-    /// For commands of a session: whether it took effect now.
+    /// Whether a session command took effect this time; `None` outside sessions.
     pub effect: Option<bool>,
 }
 
-/// Keys and sessions.
+/// The replicated state: the key-value map and the client sessions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Machine {
     held: BTreeMap<Text, Held>,
     sessions: Sessions,
-    /// Sum over the keys.
+    /// Wrapping sum of the hashes of all key-value pairs.
     hash: u64,
 }
 
 impl Machine {
-    /// What a key holds.
+    /// Returns the value of `key`, or `None` if it is absent.
     pub fn get(&self, key: &str) -> Option<&Held> {
         self.held.get(key)
     }
 
-    /// All keys, ascending.
+    /// Iterates over all keys and values in ascending key order.
     pub fn all(&self) -> impl Iterator<Item = (&Text, &Held)> {
         self.held.iter()
     }
 
-    /// How many keys there are.
+    /// Returns the number of keys that have a value.
     pub fn key_count(&self) -> usize {
         self.held.len()
     }
 
-    /// Equal states have equal hashes, and with all likelihood only they.
+    /// Returns a hash of the state that does not depend on the order of updates.
     pub fn hash(&self) -> Hash64 {
         Hash64(self.hash.wrapping_add(self.sessions.hash()))
     }
 
-    /// Applies an entry.
+    /// Applies a committed entry. A session command takes effect at most once.
     pub fn apply(&mut self, entry: &Entry) -> Applied {
         match entry.command() {
             Command::Noop { .. } | Command::Config(_) => {
@@ -165,7 +165,7 @@ impl Machine {
         }
     }
 
-    /// Applies an entry as if every command were a new one: what sessions are there to prevent.
+    /// Applies an entry without checking its session for duplicates, so a retry takes effect twice.
     pub(super) fn apply_again(&mut self, entry: &Entry) -> Applied {
         match entry.command() {
             Command::Write { session: Some(_), operation, .. } => {
@@ -175,7 +175,7 @@ impl Machine {
         }
     }
 
-    /// A command of a session takes effect at most once.
+    /// Applies a session command at most once. A retry gets the cached result.
     fn apply_once(
         &mut self,
         entry: &Entry,
@@ -234,7 +234,7 @@ impl Machine {
         Answer::Stored { at }
     }
 
-    /// The whole state as text.
+    /// Serialises the whole state as JSON, for a snapshot.
     pub fn encode(&self) -> String {
         let values =
             self.held.iter().map(|(key, Held { value, at })| (key, value, at.0, at.1)).collect();
@@ -243,10 +243,10 @@ impl Machine {
             .expect("a state is plain data")
     }
 
-    /// The state that a text says.
+    /// Parses the JSON of a snapshot.
     ///
     /// # Errors
-    /// A sentence if it is none of a version this build reads.
+    /// Returns a message if the text is malformed or has an unsupported format version.
     pub fn decode(text: &str) -> Result<Machine, String> {
         let unreadable = |error| format!("cannot decode a snapshot: {error}");
         let decoded: Encoded<Text> = serde_json::from_str(text).map_err(unreadable)?;
@@ -274,9 +274,9 @@ struct Encoded<T> {
     sessions: Box<RawValue>,
 }
 
-/// A key's part in the hash of the state.
+/// Returns the contribution of one key-value pair to the state hash.
 fn hash_of(key: &str, value: &str) -> u64 {
-    // 0xff is in no text: ("ab", "c") and ("a", "bc") differ.
+    // 0xff never occurs in UTF-8, so ("ab", "c") and ("a", "bc") hash differently.
     spread(extend(extend(fnv1a(key.as_bytes()), &[0xff]), value.as_bytes()))
 }
 
@@ -376,7 +376,7 @@ mod tests {
         assert_eq!(machine.get("k").unwrap().value.as_ref(), "x");
     }
 
-    /// An older node opens the snapshot of a store that never did a transaction.
+    /// An older node must be able to read the snapshot of a store that never ran a transaction.
     #[test]
     fn snapshots_are_fixed_for_ever_and_only_answers_to_transactions_are_new() {
         let command = |sequence, operation| Command::Write {

@@ -1,8 +1,8 @@
-//! Who votes: the configurations of a cluster, and the quorums of each.
+//! Defines cluster configurations and their quorums.
 //!
-//! A change goes through a joint configuration, in which a majority of the old voters and one of
-//! the new must agree, to elections and to entries alike (Ongaro and Ousterhout 2014, §6).
-//! Configurations are entries of the log and are effective as soon as they are in it.
+//! A membership change uses joint consensus: elections and commitment need a majority of both the
+//! old and the new voters (Ongaro and Ousterhout 2014, §6). Configurations are log entries and take
+//! effect as soon as they are appended.
 
 use std::collections::BTreeSet;
 
@@ -10,62 +10,62 @@ use serde::{Deserialize, Serialize};
 
 use crate::members::Text;
 
-/// One configuration.
+/// A cluster configuration: its voters and learners.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
-    /// Who votes.
+    /// The voting members; in a joint configuration, the new ones.
     pub voters: BTreeSet<Text>,
-    /// In a joint configuration: who voted before, and still must agree.
+    /// The previous voters, whose majority is also required; `None` unless the configuration is
+    /// joint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub voters_old: Option<BTreeSet<Text>>,
-    /// Who receives entries and counts for nothing.
+    /// Members that receive entries but do not count towards a quorum.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub learners: BTreeSet<Text>,
 }
 
 impl Membership {
-    /// The first configuration of a cluster.
+    /// Creates a configuration with these voters and no learners.
     pub fn of_voters(voters: BTreeSet<Text>) -> Membership {
         Membership { voters, ..Membership::default() }
     }
 
-    /// True between the two halves of a change.
+    /// Returns whether this is a joint configuration, with both old and new voters.
     pub fn is_joint(&self) -> bool {
         self.voters_old.is_some()
     }
 
-    /// Whether a member counts in a quorum.
+    /// Returns whether `member` is an old or a new voter.
     pub fn is_voter(&self, member: &str) -> bool {
         self.voters.contains(member)
             || self.voters_old.as_ref().is_some_and(|old| old.contains(member))
     }
 
-    /// Everybody who receives entries.
+    /// Returns all members that receive entries: old voters, new voters and learners.
     pub fn everybody(&self) -> BTreeSet<Text> {
         let old = self.voters_old.iter().flatten();
         self.voters.iter().chain(old).chain(&self.learners).cloned().collect()
     }
 
-    /// Whether those who agree are a majority of the voters; in a joint configuration, of both.
+    /// Returns whether a majority of the voters agree. A joint configuration needs both majorities.
     pub fn is_quorum(&self, agrees: impl Fn(&Text) -> bool) -> bool {
         self.halves()
             .all(|voters| voters.iter().filter(|voter| agrees(voter)).count() >= majority(voters))
     }
 
-    /// Whether those who agree are half of the voters, rounded down: what a quorum is not.
+    /// Returns whether at least half of the voters, rounded down, agree: one fewer than a quorum.
     pub fn is_half(&self, agrees: impl Fn(&Text) -> bool) -> bool {
         self.halves().all(|voters| {
             voters.iter().filter(|voter| agrees(voter)).count() >= majority(voters) - 1
         })
     }
 
-    /// The highest index that a quorum has reached.
+    /// Returns the highest index that a quorum has reached.
     pub fn quorum_index(&self, reached: impl Fn(&Text) -> u64) -> u64 {
         self.index_reached_by(majority, reached)
     }
 
-    /// The highest index that so many of the voters have reached; in a joint configuration, of
-    /// both.
+    /// Returns the highest index that `count` voters have reached, in each voter set if joint.
     pub(super) fn index_reached_by(
         &self,
         count: impl Fn(&BTreeSet<Text>) -> usize,
@@ -80,7 +80,7 @@ impl Membership {
         self.halves().map(of_half).min().unwrap_or(0)
     }
 
-    /// The joint configuration on the way to other voters.
+    /// Returns the joint configuration that adds and removes these voters.
     pub fn enter(&self, add: &BTreeSet<Text>, remove: &BTreeSet<Text>) -> Membership {
         let stays = |member: &&Text| !remove.contains(*member);
         Membership {
@@ -90,7 +90,7 @@ impl Membership {
         }
     }
 
-    /// The configuration after a joint one.
+    /// Returns the configuration that follows this joint one, without the old voters.
     pub fn leave(&self) -> Membership {
         Membership { voters_old: None, ..self.clone() }
     }
@@ -100,15 +100,16 @@ impl Membership {
     }
 }
 
-/// More than half. Of nobody: one, so that an unknown configuration has no quorum.
+/// Returns the size of a majority. It is 1 for no voters, so an unknown configuration has no
+/// quorum.
 pub(super) fn majority(voters: &BTreeSet<Text>) -> usize {
     voters.len() / 2 + 1
 }
 
-/// The configurations that the log holds, and the one before them.
+/// The configurations in the log, preceded by the one in effect at the log's start.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Configs {
-    /// (index of its entry, configuration), ascending; never empty after `new`.
+    /// Pairs of log index and configuration, in ascending order; never empty after `new`.
     stack: Vec<(u64, Membership)>,
 }
 
@@ -117,13 +118,13 @@ impl Configs {
         Configs { stack: vec![(index, membership)] }
     }
 
-    /// The effective one: the latest in the log, committed or not.
+    /// Returns the configuration in effect and its index: the latest in the log, committed or not.
     pub(super) fn latest(&self) -> (u64, &Membership) {
         let (index, membership) = self.stack.last().expect("one is always there");
         (*index, membership)
     }
 
-    /// The one that was effective at an index.
+    /// Returns the configuration that was in effect at `index`.
     pub(super) fn at(&self, index: u64) -> &Membership {
         let found = self.stack.iter().rev().find(|(at, _)| *at <= index);
         &found.unwrap_or(&self.stack[0]).1
@@ -133,7 +134,7 @@ impl Configs {
         self.stack.push((index, membership));
     }
 
-    /// Entries from `from` on are gone; true if that changed the effective configuration.
+    /// Drops configurations at index `from` and later. Returns true if the effective one changed.
     pub(super) fn truncate(&mut self, from: u64) -> bool {
         let before = self.stack.len();
         while self.stack.len() > 1 && self.latest().0 >= from {
@@ -142,7 +143,7 @@ impl Configs {
         self.stack.len() < before
     }
 
-    /// Entries up to `index` are committed: only the last configuration among them is still needed.
+    /// Drops all but the last configuration up to the committed `index`.
     pub(super) fn forget_before(&mut self, index: u64) {
         let keep_from = self.stack.iter().rposition(|(at, _)| *at <= index).unwrap_or(0);
         self.stack.drain(..keep_from);

@@ -1,4 +1,4 @@
-//! What Raft nodes say to each other.
+//! Defines the messages that Raft nodes exchange.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,133 +10,134 @@ use crate::trace::Place;
 /// A message from one member to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftMessage {
-    /// The sender.
+    /// The sender's member ID.
     pub from: Text,
-    /// The receiver. A node that is another member by now does not take it.
+    /// The receiver's member ID. A node that has since changed its ID ignores the message.
     pub to: Text,
-    /// Which life of the sender's data speaks; see [`super::RaftConfig::birth`].
+    /// The ID of the sender's data directory; see [`super::RaftConfig::birth`].
     pub birth: u64,
-    /// The sender's term; in a pre-vote and in a pre-vote that is granted, the term that would
-    /// begin.
+    /// The sender's term, or the proposed next term in a pre-vote request and in its grant.
     pub term: u64,
-    /// The rest.
+    /// The message type and its payload.
     pub body: RaftBody,
 }
 
-/// The kinds of messages.
+/// The type and payload of a Raft message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RaftBody {
-    /// Would you vote for me? (Ongaro 2014, §9.6)
+    /// Asks whether the receiver would grant its vote (Ongaro 2014, §9.6).
     PreVote {
-        /// The sender's last entry.
+        /// Index and term of the sender's last log entry.
         last: Place,
     },
-    /// The answer.
+    /// The response to `PreVote`.
     PreVoteReply {
-        /// Yes or no.
+        /// Whether the voter would grant its vote.
         granted: bool,
     },
-    /// Vote for me.
+    /// Requests a vote (Raft's RequestVote).
     Vote {
-        /// The sender's last entry.
+        /// Index and term of the candidate's last log entry.
         last: Place,
-        /// The leader asked the sender to stand: vote although the leader was heard of.
+        /// True in a leadership transfer: the receiver may vote despite recent contact with a
+        /// leader.
         transfer: bool,
     },
-    /// The answer.
+    /// The response to `Vote`.
     VoteReply {
-        /// Yes or no.
+        /// Whether the vote was granted.
         granted: bool,
     },
-    /// Entries from the leader.
+    /// Replicates log entries (Raft's AppendEntries).
     Append {
-        /// The entry before them.
+        /// Index and term of the entry that precedes `entries`.
         prev: Place,
-        /// The entries, one after the other.
+        /// Consecutive log entries.
         entries: Vec<Entry>,
         /// The leader's commit index.
         commit: u64,
     },
-    /// The log up to here is the leader's, and durable.
+    /// Acknowledges that the follower's log durably matches the leader's up to `last`.
     Appended {
-        /// The last entry known to be the same.
+        /// The last entry known to match the leader's log.
         last: Place,
     },
-    /// `prev` is not in the log.
+    /// Rejects an `Append` whose `prev` entry is not in the follower's log.
     Rejected {
-        /// The index of `prev`.
+        /// The index of the rejected append's `prev` entry.
         prev: u64,
-        /// The term that stands there instead; `None` if the log is too short.
+        /// The follower's term at that index; `None` if its log is too short.
         conflict_term: Option<u64>,
-        /// The first entry of that term, or the one behind the log's end: no need to try anything
-        /// later.
+        /// The first index of `conflict_term`, or the index after the log's end. The leader need
+        /// not try any later index.
         conflict_index: u64,
     },
-    /// I lead.
+    /// Asserts the sender's leadership.
     Heartbeat {
-        /// What the receiver may commit: never more than it acknowledged.
+        /// The index up to which the follower may commit; never more than it acknowledged.
         commit: u64,
-        /// Numbers the leader's rounds, so that an answer tells when it still led.
+        /// The heartbeat round. The reply echoes it, which shows when the sender was still leader.
         round: u64,
     },
-    /// Yes.
+    /// Acknowledges a heartbeat.
     HeartbeatReply {
-        /// The round.
+        /// The round of the acknowledged heartbeat.
         round: u64,
     },
-    /// A part of a snapshot.
+    /// A chunk of a snapshot (Raft's InstallSnapshot).
     Snapshot(SnapshotPart),
-    /// What of the snapshot has arrived.
+    /// Reports how much of a snapshot has arrived.
     SnapshotReply {
-        /// The snapshot's last entry.
+        /// Index of the last entry that the snapshot covers.
         index: u64,
-        /// The byte that is wanted next.
+        /// Offset of the next byte that the follower needs.
         next: u64,
     },
-    /// What is committed, and do you still lead?
+    /// Asks the leader for a read index.
     AskIndex {
-        /// Comes back with the answer.
+        /// Request ID, echoed in the response.
         id: u64,
     },
-    /// This was committed when the question arrived or later, and a majority confirmed the leader
-    /// since.
+    /// The response to `AskIndex`: the commit index at or after the request's arrival. A majority
+    /// has confirmed the leader since then.
     Index {
-        /// The question.
+        /// The ID of the `AskIndex` request.
         id: u64,
-        /// The index.
+        /// The read index.
         index: u64,
     },
-    /// Stand for election at once (Ongaro 2014, §3.10).
+    /// Tells the receiver to start an election immediately (Ongaro 2014, §3.10).
     TimeoutNow {},
-    /// A member whose data are new asks whether anybody knows older ones.
+    /// Asks whether the receiver knows an older data directory of the sender, whose directory is
+    /// new.
     Introduce {},
-    /// Nobody here does, and the receiver's data are now known.
+    /// Confirms an `Introduce`: the sender knows no older directory and has recorded this one.
     Known {},
-    /// Somebody does: the receiver's data are not those of the member it says it is.
+    /// Rejects the receiver, whose member ID is known with a different data directory.
     Stranger {
-        /// The data that are refused.
+        /// The rejected data directory ID.
         birth: u64,
     },
 }
 
-/// A part of a snapshot.
+/// A chunk of a snapshot in transit to a follower.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotPart {
-    /// The last entry in the snapshot.
+    /// Index and term of the last entry that the snapshot covers.
     pub last: Place,
-    /// The configuration there.
+    /// The configuration as of `last`.
     pub membership: Membership,
-    /// Where the part begins, in bytes.
+    /// Byte offset of this chunk in the snapshot.
     pub offset: u64,
-    /// Length of the whole, in bytes.
+    /// Length of the whole snapshot, in bytes.
     pub length: u64,
-    /// The part.
+    /// The chunk's content.
     pub data: Text,
 }
 
 impl RaftBody {
-    /// The kind as the trace names it.
+    /// Returns the name of the message type, as written in the trace.
     pub fn kind(&self) -> &'static str {
         match self {
             RaftBody::PreVote { .. } => "pre_vote",
@@ -158,7 +159,7 @@ impl RaftBody {
         }
     }
 
-    /// True if only the leader of the message's term sends it.
+    /// Returns whether only the leader of the message's term sends this type of message.
     pub fn is_from_a_leader(&self) -> bool {
         matches!(
             self,

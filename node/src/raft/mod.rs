@@ -1,26 +1,26 @@
-//! The Raft store: one replicated log (Ongaro and Ousterhout 2014; Ongaro's thesis 2014) under a
-//! key-value state machine.
+//! The Raft store: a key-value state machine on one replicated log (Ongaro and Ousterhout 2014;
+//! Ongaro's dissertation, 2014).
 //!
-//! | file | decides |
+//! | file | responsibility |
 //! |---|---|
-//! | `terms.rs` | what a message's term does, before its content is looked at |
-//! | `election.rs` | who may lead: pre-vote, votes, the up-to-date check, check-quorum's other half |
-//! | `leader.rs` | what is sent to whom, what is committed, when to step down |
-//! | `follower.rs` | what is taken into the log and what is cut off, fast back-up |
-//! | `disk.rs` | what is durable, and what has to wait for it |
-//! | `apply.rs` | committed entries: the state machine, answers |
-//! | `clients.rs` | requests, their limits and deadlines, what a leader says when it steps down |
-//! | `reads.rs`, `forward.rs` | read index, lease, local; reads at nodes that do not lead |
-//! | `change.rs`, `membership.rs` | joint changes of the members, learners first |
-//! | `transfer.rs` | handing the leadership over |
-//! | `snapshot.rs` | taking, sending in parts, installing |
-//! | `identity.rs` | that a member which lost its data does not come back under its old id |
-//! | `machine.rs`, `session.rs` | keys, values, and that a retry takes effect once |
-//! | `transaction.rs` | several keys at once, or none; `torn.rs`: how planted bugs get that wrong |
-//! | `log.rs`, `entry.rs`, `record.rs`, `message.rs`, `hash.rs`, `config.rs`, `describe.rs` | data, and how the trace names it |
+//! | `terms.rs` | handling a message's term before its content |
+//! | `election.rs` | pre-vote, votes, the up-to-date check, leader stickiness |
+//! | `leader.rs` | replication, commitment, stepping down |
+//! | `follower.rs` | appending and truncating entries, fast log backtracking |
+//! | `disk.rs` | persistence, and actions that wait for it |
+//! | `apply.rs` | applying committed entries and replying |
+//! | `clients.rs` | requests, their limits and deadlines, replies on stepping down |
+//! | `reads.rs`, `forward.rs` | read-index, lease and local reads; follower reads |
+//! | `change.rs`, `membership.rs` | joint-consensus membership changes, learners first |
+//! | `transfer.rs` | leadership transfer |
+//! | `snapshot.rs` | taking, sending and installing snapshots |
+//! | `identity.rs` | preventing a member that lost its data from rejoining under its old ID |
+//! | `machine.rs`, `session.rs` | the key-value state machine and exactly-once retries |
+//! | `transaction.rs` | atomic multi-key transactions; `non_atomic.rs` has their planted bugs |
+//! | `log.rs`, `entry.rs`, `record.rs`, `message.rs`, `hash.rs`, `config.rs`, `describe.rs` | data types and their trace events |
 //!
-//! What is absent: no clock and no chance but the seed given at the start; no unordered map; no
-//! effect that waits inside the core for anything but an event.
+//! The core is deterministic: it reads no clock, takes all randomness from its seed, uses no
+//! unordered maps, and waits only for events.
 
 mod apply;
 mod change;

@@ -1,5 +1,5 @@
-//! Reads without an entry in the log (Ongaro 2014, §6.4): by a round of heartbeats, by a lease, or
-//! by nothing at all.
+//! Serves reads without a log entry (Ongaro 2014, §6.4). A read is confirmed by a heartbeat round
+//! (ReadIndex), relies on a leader lease, or is served locally with no check.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -14,35 +14,35 @@ use crate::members::Text;
 use crate::message::{Outcome, Part, RequestHeader};
 use crate::trace::RaftEvent;
 
-/// Reads on their way at most.
+/// Maximum number of pending reads.
 const OPEN_MAX: usize = 8192;
 
-/// A lease is shorter than the time in which nobody else can be elected, by this part: 10 % for
-/// what the answer and clocks of different speed take.
+/// Lease length, in tenths of the election timeout. The remaining 10 % allows for response time and
+/// clock drift.
 const LEASE_TENTHS: u64 = 9;
 
-/// The rounds of heartbeats of one leader.
+/// A leader's heartbeat rounds and the lease that they grant.
 #[derive(Debug, Default)]
 pub(super) struct Rounds {
     last: u64,
-    /// (round, wall clock when it began), of those that no quorum answered.
+    /// Number and wall-clock start time of each round that no quorum has acknowledged yet.
     begun: VecDeque<(u64, u64)>,
-    /// The lease ends then, on the wall clock.
+    /// Wall-clock time at which the lease expires.
     lease_until_wall_ns: u64,
-    /// Leadership was offered to another one in this term: from then on an election may come at any
-    /// moment.
+    /// True once a leadership transfer began in this term, after which an election may start at any
+    /// time.
     pub(super) is_lease_revoked: bool,
 }
 
 impl Rounds {
-    /// Numbers a new round.
+    /// Starts a new round and returns its number.
     pub(super) fn begin(&mut self, now: Now) -> u64 {
         self.last += 1;
         self.begun.push_back((self.last, now.wall_ns));
         self.last
     }
 
-    /// A quorum answered a round: the lease counts from its beginning.
+    /// Records that a quorum acknowledged `round`. The lease runs from the start of that round.
     fn confirm(&mut self, round: u64, lease_ns: u64) {
         while let Some((_, wall_ns)) =
             self.begun.front().copied().filter(|(begun, _)| *begun <= round)
@@ -52,7 +52,7 @@ impl Rounds {
         }
     }
 
-    /// The newest one.
+    /// Returns the number of the latest round.
     pub(super) fn last(&self) -> u64 {
         self.last
     }
@@ -62,17 +62,17 @@ impl Rounds {
     }
 }
 
-/// Reads that are not answered.
+/// The reads that have not been answered yet.
 #[derive(Debug, Default)]
 pub(super) struct OpenReads {
     open: BTreeMap<u64, Read>,
-    /// (deadline, read).
+    /// Pairs of deadline and read ID.
     agenda: BTreeSet<(u64, u64)>,
     last: u64,
-    /// They arrived after the present round began.
+    /// Reads that arrived after the current heartbeat round began.
     waiting: Vec<u64>,
     asked: Option<Asked>,
-    /// Where another node leads.
+    /// Reads that wait for a read index from another node, the leader.
     pub(super) forwarded: Forwarded,
 }
 
@@ -83,35 +83,35 @@ struct Read {
     deadline_ns: u64,
 }
 
-/// Who waits for a read.
+/// The client or member that waits for a read.
 #[derive(Debug)]
 pub(super) enum Asker {
-    /// A client.
+    /// A client of this node.
     Client { client: ClientRef, wanted: Wanted, name: Option<Text>, sequence: Option<u64> },
-    /// A member that was asked by its own clients, for an index.
+    /// A follower that needs a read index for its own clients.
     Member { member: Text, id: u64 },
 }
 
-/// What a client wants to read.
+/// The key or keys that a client reads.
 #[derive(Debug)]
 pub(super) enum Wanted {
     /// The value of a key.
     Key(Text),
-    /// A transaction that changes nothing: several keys at one moment.
+    /// A read-only transaction, which reads several keys atomically.
     Parts(Vec<Part>),
 }
 
-/// The round that reads wait for.
+/// Reads that wait for a quorum to acknowledge one heartbeat round.
 #[derive(Debug)]
 struct Asked {
     round: u64,
-    /// What was committed when the round began, after all these reads had arrived.
+    /// The commit index when the round began, which was after all these reads arrived.
     index: u64,
     reads: Vec<u64>,
 }
 
 impl Wanted {
-    /// For the trace, which names one key of each read.
+    /// Returns the first key, because the trace names only one key per read.
     fn first_key(&self) -> Text {
         match self {
             Wanted::Key(key) => key.clone(),
@@ -129,7 +129,7 @@ impl OpenReads {
         self.open.len()
     }
 
-    /// These wait for a round that begins from now on.
+    /// Queues these reads for the next heartbeat round.
     pub(super) fn wait(&mut self, reads: Vec<u64>) {
         self.waiting.extend(reads);
     }
@@ -188,10 +188,10 @@ impl RaftCore {
         }
     }
 
-    /// A read of this leader on behalf of somebody else, always confirmed by a majority.
+    /// Starts a ReadIndex read on the leader for another member. A majority always confirms it.
     pub(super) fn begin_confirmed_read(&mut self, step: &mut Step<'_>, asker: Asker) {
         if self.reads.count() >= OPEN_MAX {
-            return; // it asks again
+            return; // the requester will retry
         }
         let begun_ns = step.now.mono_ns;
         let number = self.reads.add(Read {
@@ -204,15 +204,15 @@ impl RaftCore {
         self.ask_for_reads(step);
     }
 
-    /// Whether the leader may trust that nobody else leads: by its wall clock, and only if it knows
-    /// what is committed.
+    /// Returns whether the lease is valid on the leader's wall clock and the commit index is
+    /// current.
     fn may_read_by_lease(&self, now: Now) -> bool {
         self.has_committed_in_its_term()
             && self.leading().is_some_and(|leader| leader.rounds.has_lease(now))
     }
 
-    /// Begins a round for the reads that wait, unless one is on its way or the leader does not know
-    /// yet what is committed.
+    /// Starts a heartbeat round for the waiting reads, unless one is in progress or the leader has
+    /// not yet committed in its term.
     pub(super) fn ask_for_reads(&mut self, step: &mut Step<'_>) {
         if self.reads.asked.is_some()
             || self.reads.waiting.is_empty()
@@ -230,7 +230,7 @@ impl RaftCore {
         self.settle_rounds(step);
     }
 
-    /// Looks which rounds a quorum has answered.
+    /// Extends the lease and serves reads for the heartbeat rounds that a quorum has acknowledged.
     pub(super) fn settle_rounds(&mut self, step: &mut Step<'_>) {
         let tenths = if self.has(Bug::R17) { 4 * LEASE_TENTHS } else { LEASE_TENTHS };
         let lease_ns = self.config.election_ms.saturating_mul(NS_PER_MS) / 10 * tenths;
@@ -254,7 +254,7 @@ impl RaftCore {
         }
     }
 
-    /// Answers reads for which this index was confirmed.
+    /// Answers the reads whose read index was confirmed as `index`.
     pub(super) fn serve_all(&mut self, step: &mut Step<'_>, reads: Vec<u64>, index: u64) {
         for number in reads {
             if let Some(read) = self.reads.take(number) {
@@ -298,7 +298,8 @@ impl RaftCore {
         step.reply(client, outcome);
     }
 
-    /// A read that was not answered changed nothing. A member that asked asks again.
+    /// Fails all pending client reads, which is safe because reads change nothing. Members retry
+    /// theirs.
     pub(super) fn abandon_reads(&mut self, step: &mut Step<'_>) {
         for read in std::mem::take(&mut self.reads.open).into_values() {
             if let Asker::Client { client, .. } = read.asker {

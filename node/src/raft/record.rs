@@ -1,5 +1,5 @@
-//! Records of a Raft node in the log of its disk. JSON with a format version, like the frames;
-//! members that a later version adds are skipped.
+//! Defines the records that a Raft node writes to its write-ahead log. Like frames, they are JSON
+//! with a format version. Unknown fields from later versions are ignored.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,40 +9,39 @@ use crate::members::Text;
 use crate::message::{FORMAT_VERSION, is_readable};
 use crate::trace::Place;
 
-/// The most of a snapshot in one record, in bytes: a batch of the disk's log must stay well below
-/// what its reader believes.
+/// Maximum snapshot bytes per record, so that a log batch stays well below the reader's size limit.
 const PART_BYTES_MAX: usize = 1 << 20;
 
-/// What a record says.
+/// A record in a Raft node's write-ahead log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Record {
-    /// Who this is; the first record.
+    /// The node's identity; always the first record.
     Identity(Identity),
-    /// Nobody knows older data of this member: it may vote and acknowledge.
+    /// No peer knows an older data directory of this member, so it may vote and acknowledge.
     Confirmed {},
-    /// The data of another member were born so.
+    /// The birth ID of a peer's data directory.
     Met { member: Text, birth: u64 },
-    /// Term and vote.
+    /// The hard state: current term and vote.
     Hard { term: u64, vote: Option<Text> },
-    /// One more entry.
+    /// An appended log entry.
     Entry(Entry),
-    /// The entries from here on are gone.
+    /// The entries at index `from` and later were removed.
     Truncate { from: u64 },
-    /// A snapshot begins; its parts follow.
+    /// The start of a snapshot, whose chunks follow.
     Snapshot { last: Place, membership: Membership, length: u64 },
-    /// The next part of it.
+    /// The next chunk of the snapshot.
     Part(Text),
-    /// The log goes on behind this entry.
+    /// The last compacted entry; the log continues after it.
     Base(Place),
 }
 
-/// Who a node is, once and for all.
+/// A node's permanent identity: its member ID and the ID of its data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Identity {
     pub(super) member: Text,
     pub(super) birth: u64,
-    /// The first configuration; without voters for a node that is added later.
+    /// The initial configuration; it has no voters if the node joins an existing cluster.
     pub(super) membership: Membership,
 }
 
@@ -57,16 +56,16 @@ struct VersionOnly {
     v: u32,
 }
 
-/// The record as bytes.
+/// Serialises a record as JSON with the format version.
 pub(super) fn encode(record: &Record) -> Vec<u8> {
     let versioned = Versioned { v: FORMAT_VERSION, is: record };
     serde_json::to_vec(&versioned).expect("plain data and a Vec takes every write")
 }
 
-/// Reads a record back.
+/// Parses a record.
 ///
 /// # Errors
-/// A sentence if it is no record of a version this node reads.
+/// Returns a message if the bytes are malformed or have an unsupported format version.
 pub(super) fn decode(bytes: &[u8]) -> Result<Record, String> {
     let unreadable = |error| format!("cannot decode a log record: {error}");
     match serde_json::from_slice::<Versioned<Record>>(bytes) {
@@ -83,7 +82,7 @@ fn too_new(v: u32) -> String {
     format!("a log record has format version {v}, which this build does not support")
 }
 
-/// A snapshot's text in pieces that fit into records.
+/// Splits a snapshot into chunks that each fit in one record.
 pub(super) fn parts(text: &str) -> impl Iterator<Item = Text> + '_ {
     let mut rest = text;
     std::iter::from_fn(move || {
@@ -93,7 +92,8 @@ pub(super) fn parts(text: &str) -> impl Iterator<Item = Text> + '_ {
     })
 }
 
-/// The beginning of a text, at most `bytes_max` (at least 4) long and cut between characters.
+/// Returns the longest prefix of at most `bytes_max` bytes (at least 4) that ends at a character
+/// boundary.
 pub(super) fn first_part(text: &str, bytes_max: usize) -> &str {
     let mut end = bytes_max.min(text.len());
     while !text.is_char_boundary(end) {

@@ -1,10 +1,10 @@
-//! Client sessions: a retried command takes effect once (Ongaro 2014, §6.3).
+//! Implements client sessions, so that a retried command takes effect once (Ongaro 2014, §6.3).
 //!
-//! Everything here is decided by the log alone, never by a clock: a session is opened by an entry
-//! and named by its index; when the table is full the session that was not used for longest,
-//! counted in entries, is closed. A command of a closed session is refused, because nobody can tell
-//! any more whether it took effect before. Each session keeps the answers to its last commands, so
-//! that a client may have several on their way; what is older than those is refused as well.
+//! Session state depends only on the log, never on a clock. A log entry opens a session, and its
+//! index is the session ID. When the table is full, the least recently used session (by log index)
+//! is evicted. Commands of an evicted session are rejected, because it is unknown whether they
+//! already took effect. Each session caches the results of its latest commands, so a client may
+//! have several in flight. Older commands are rejected too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,30 +13,28 @@ use serde::{Deserialize, Serialize};
 use super::hash::{extend, fnv1a, spread};
 use super::machine::Answer;
 
-/// Answers kept per session, and so the commands that a client may have on their way in one
-/// session.
+/// Number of results cached per session, which limits a client's in-flight commands.
 pub(super) const ANSWERS_MAX: usize = 16;
 
-/// One client's session.
+/// The deduplication state of one client.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Session {
-    /// The last entry that used it.
+    /// Index of the last log entry that used this session.
     used: u64,
-    /// The largest sequence whose answer was dropped: what is not above it cannot be told from a
-    /// retry.
+    /// Highest sequence number whose result was evicted. A command at or below it may be a retry.
     floor: u64,
-    /// Answers by sequence.
+    /// Cached results by sequence number.
     answers: BTreeMap<u64, Answer>,
 }
 
-/// What a command of a session is.
+/// The result of checking whether a session command is a duplicate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Seen {
-    /// It was never applied.
+    /// The command was never applied.
     New,
-    /// It was, with this answer.
+    /// The command was already applied, with this result.
     Before(Answer),
-    /// Nobody knows: the session or the answer is gone.
+    /// The session or the cached result was evicted, so the command may be a duplicate.
     Forgotten,
 }
 
@@ -44,14 +42,14 @@ pub(super) enum Seen {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Sessions {
     open: BTreeMap<u64, Session>,
-    /// (last use, session).
+    /// Pairs of last-use index and session ID, for LRU eviction.
     by_use: BTreeSet<(u64, u64)>,
-    /// Sum over the sessions, so that a change costs no walk.
+    /// Wrapping sum of the session hashes, so that it can be updated incrementally.
     hash: u64,
 }
 
 impl Sessions {
-    /// Opens a session named by the entry's index; closes others while there are more than
+    /// Opens a session whose ID is `index`, and evicts the least recently used beyond
     /// `sessions_max`.
     pub(super) fn open(&mut self, index: u64, sessions_max: u64) {
         self.put(index, Session { used: index, ..Session::default() });
@@ -61,7 +59,7 @@ impl Sessions {
         }
     }
 
-    /// Whether a command is new. Uses the session.
+    /// Checks whether a command is a duplicate, and marks its session as used at `index`.
     pub(super) fn look_up(&mut self, index: u64, id: u64, sequence: u64) -> Seen {
         let Some(mut session) = self.take(id) else { return Seen::Forgotten };
         session.used = index;
@@ -74,7 +72,7 @@ impl Sessions {
         seen
     }
 
-    /// Keeps the answer to a new command.
+    /// Caches the result of a new command, evicting the oldest result if the cache is full.
     pub(super) fn keep(&mut self, id: u64, sequence: u64, answer: Answer) {
         let Some(mut session) = self.take(id) else { return };
         session.answers.insert(sequence, answer);
@@ -86,17 +84,16 @@ impl Sessions {
         self.put(id, session);
     }
 
-    /// Hash over all sessions.
     pub(super) fn hash(&self) -> u64 {
         self.hash
     }
 
-    /// For a snapshot.
+    /// Returns the sessions in serialisable form, for a snapshot.
     pub(super) fn encode(&self) -> impl Serialize {
         &self.open
     }
 
-    /// From a snapshot.
+    /// Parses the session table of a snapshot.
     pub(super) fn decode(text: &str) -> serde_json::Result<Sessions> {
         let mut sessions = Sessions::default();
         let open: BTreeMap<u64, Session> = serde_json::from_str(text)?;
@@ -118,7 +115,7 @@ impl Sessions {
     }
 }
 
-/// A session's part in the hash of the state: its name, its use, and which answers it keeps.
+/// Returns a session's contribution to the state hash: its ID, last use and cached sequence range.
 fn hash_of(id: u64, session: &Session) -> u64 {
     let newest = session.answers.last_key_value().map_or(0, |(sequence, _)| *sequence);
     let numbers = [id, session.used, session.floor, session.answers.len() as u64, newest];

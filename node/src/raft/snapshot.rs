@@ -1,7 +1,7 @@
-//! Snapshots: the state instead of the log that led to it (Ongaro and Ousterhout 2014, §7).
+//! Takes, sends and installs snapshots to compact the log (Ongaro and Ousterhout 2014, §7).
 //!
-//! A few entries before the snapshot stay in the log, so that a follower that is a little behind
-//! needs no snapshot.
+//! Some entries before the snapshot stay in the log, so that a slightly lagging follower needs no
+//! snapshot.
 
 use super::core::{RaftCore, Step};
 use super::entry::Command;
@@ -14,19 +14,18 @@ use crate::core::Now;
 use crate::members::Text;
 use crate::trace::{Place, RaftEvent};
 
-/// Bytes of a snapshot in one message, before its quotes are escaped: a frame takes more than six
-/// times as much.
+/// Snapshot bytes per message, before JSON escaping. A frame holds more than six times as much.
 const PART_BYTES_MAX: usize = 128 << 10;
 
-/// The part of `--snapshot-every` that stays in the log in any case.
+/// Compaction keeps at least `--snapshot-every` divided by this many entries.
 const KEPT_PART: u64 = 4;
 
-/// A state and its place.
+/// A serialised state machine and the log position at which it was taken.
 #[derive(Clone, Debug)]
 pub(super) struct Snapshot {
-    /// The last entry in it.
+    /// Index and term of the last entry that the snapshot covers.
     pub(super) last: Place,
-    /// The configuration there.
+    /// The configuration as of `last`.
     membership: Membership,
     data: Text,
 }
@@ -37,7 +36,7 @@ impl Default for Snapshot {
     }
 }
 
-/// A snapshot that arrives, from the disk or from a leader.
+/// A snapshot that is being assembled from chunks, read from disk or sent by a leader.
 #[derive(Debug)]
 pub(super) struct Incoming {
     last: Place,
@@ -56,7 +55,7 @@ impl Incoming {
     }
 }
 
-/// A snapshot on its way to a member. It goes on even if a newer one is taken meanwhile.
+/// A snapshot being sent to a follower. The transfer continues even if a newer snapshot is taken.
 #[derive(Debug)]
 pub(super) struct Delivery {
     snapshot: Snapshot,
@@ -68,7 +67,7 @@ impl Delivery {
         Delivery { snapshot: snapshot.clone(), offset: 0 }
     }
 
-    /// What the member lacks next.
+    /// Returns the chunk that the follower needs next.
     pub(super) fn part(&self) -> SnapshotPart {
         let Snapshot { last, membership, data } = &self.snapshot;
         SnapshotPart {
@@ -80,7 +79,7 @@ impl Delivery {
         }
     }
 
-    /// The member says what it wants next: whether that is news.
+    /// Moves to the offset that the follower requested. Returns false for a stale or invalid reply.
     pub(super) fn goes_on(&mut self, index: u64, next: u64) -> bool {
         let next = usize::try_from(next).unwrap_or(usize::MAX);
         let is_news = index == self.snapshot.last.0
@@ -92,14 +91,14 @@ impl Delivery {
         is_news
     }
 
-    /// Whether a member that has everything up to `index` needs it no more.
+    /// Returns whether a follower whose log reaches `index` no longer needs this snapshot.
     pub(super) fn is_contained_in(&self, index: u64) -> bool {
         index >= self.snapshot.last.0
     }
 }
 
 impl RaftCore {
-    /// Sums up what is applied.
+    /// Snapshots the state machine at the applied index and compacts the log.
     pub(super) fn take_snapshot(&mut self, step: &mut Step<'_>) {
         let last_index =
             self.applied + u64::from(self.has(Bug::R22) && self.log.last_index() > self.applied);
@@ -119,9 +118,9 @@ impl RaftCore {
         self.compact_disk(step);
     }
 
-    /// Up to where the log is not needed any more. A leader keeps what a member lacks that answers,
-    /// but no more than what led to the last two snapshots: under load a member is always a little
-    /// behind, and a snapshot each time would only add to it.
+    /// Returns the index up to which the log may be discarded. A leader keeps the entries that an
+    /// active follower lacks, up to one snapshot interval: under load a follower always lags a
+    /// little, and sending it a snapshot each time would add to the lag.
     fn compaction_index(&self, now: Now) -> u64 {
         let every = self.config.snapshot_every;
         let enough = self.applied.saturating_sub(every / KEPT_PART);
@@ -129,7 +128,7 @@ impl RaftCore {
         slowest.clamp(self.applied.saturating_sub(every).min(enough), enough)
     }
 
-    /// Replaces the disk's log by what is still needed.
+    /// Rewrites the write-ahead log with only the records that are still needed.
     fn compact_disk(&mut self, step: &mut Step<'_>) {
         let acquaintance = &self.acquaintance;
         let mut records = vec![encode(&Record::Identity(acquaintance.identity.clone()))];
@@ -154,7 +153,7 @@ impl RaftCore {
         self.record_compaction(step, records);
     }
 
-    /// A part of a snapshot on the disk.
+    /// Loads one snapshot chunk from disk, and restores the snapshot once it is complete.
     pub(super) fn load_part(&mut self, part: &Text) -> Result<(), String> {
         let mut incoming = self.incoming.take().ok_or(
             "the log contains a snapshot chunk that does not follow the start of a snapshot",
@@ -170,7 +169,7 @@ impl RaftCore {
         Ok(())
     }
 
-    /// The state machine is the snapshot's: what that says about everything else.
+    /// Resets the configurations and the commit and applied indexes to match a restored snapshot.
     fn stand_on(&mut self, incoming: Incoming) {
         let Incoming { last, membership, data, .. } = incoming;
         self.configs = Configs::new(last.0, membership.clone());
@@ -188,7 +187,7 @@ impl RaftCore {
 
     pub(super) fn on_snapshot(&mut self, step: &mut Step<'_>, from: &Text, part: SnapshotPart) {
         if part.last.0 <= self.commit && !self.has(Bug::R25) {
-            // Everything in it is here: what is committed here is the leader's too.
+            // The snapshot holds nothing new: entries committed here match the leader's log.
             let last = (self.commit, self.log.term_at(self.commit).unwrap_or(0));
             return self.send_after_all(step, from, RaftBody::Appended { last });
         }
@@ -211,11 +210,12 @@ impl RaftCore {
         self.send_after_hard(step, from, RaftBody::SnapshotReply { index, next });
     }
 
-    /// Replaces the state machine. Of the log only what lies behind the snapshot stays, and only if
-    /// the snapshot's last entry is in it.
+    /// Replaces the state machine with a received snapshot. Later log entries are kept only if the
+    /// log contains the snapshot's last entry.
     fn install(&mut self, step: &mut Step<'_>, from: &Text, incoming: Incoming) {
         let Ok(machine) = Machine::decode(&incoming.data) else {
-            // A leader of another build: it sends it all again, and nothing is harmed.
+            // The leader runs a different build. Ignoring the snapshot is safe: the leader resends
+            // it.
             return;
         };
         let last = incoming.last;

@@ -1,5 +1,5 @@
-//! Messages and their terms: a higher one is taken over, a lower one is answered with the present
-//! one (Ongaro and Ousterhout 2014, §5.1).
+//! Dispatches Raft messages after checking their term. A node adopts a higher term and answers a
+//! lower one with its current term (Ongaro and Ousterhout 2014, §5.1).
 
 use super::config::node_of;
 use super::core::{RaftCore, Role, Step};
@@ -55,8 +55,8 @@ impl RaftCore {
         }
     }
 
-    /// A message of a higher term: whether it is to be handled, after taking that term over where
-    /// it counts.
+    /// Adopts a message's higher term where Raft requires it. Returns whether to process the
+    /// message.
     pub(super) fn rises(
         &mut self,
         step: &mut Step<'_>,
@@ -68,7 +68,7 @@ impl RaftCore {
             _ if self.has(Bug::R14) && self.leading().is_some() && !body.is_from_a_leader() => {
                 false
             }
-            // Nothing has begun yet.
+            // A pre-vote only proposes a term, so the current term stays.
             RaftBody::PreVote { .. } | RaftBody::PreVoteReply { granted: true } => true,
             RaftBody::Vote { transfer: false, .. } if self.is_loyal(step.now) => false,
             _ => {
@@ -79,8 +79,7 @@ impl RaftCore {
         }
     }
 
-    /// A message of a lower term: its sender is told of ours, so that a leader of the past steps
-    /// down.
+    /// Answers a message of a lower term with the current term, so that a stale leader steps down.
     pub(super) fn answer_the_past(&mut self, step: &mut Step<'_>, from: &Text, body: &RaftBody) {
         match body {
             RaftBody::PreVote { .. } => {
@@ -96,7 +95,7 @@ impl RaftCore {
         }
     }
 
-    /// Takes a higher term over, or steps down in the present one.
+    /// Becomes a follower, adopting `term` if it is higher than the current term.
     pub(super) fn become_follower(&mut self, step: &mut Step<'_>, term: u64, leader: Option<Text>) {
         if term > self.hard.term {
             self.set_hard(step, term, None);

@@ -1,8 +1,8 @@
-//! Planted bugs of transactions: each does in several steps what must be done in one.
+//! Implements the planted transaction bugs, each of which splits an atomic transaction into steps.
 //!
-//! Real stores get it wrong in these ways: they compute from what they read before they have the
-//! right to write, they guard what they write and not what they read, or they apply or read key by
-//! key. Nothing of this happens unless a bug is switched on.
+//! They mimic mistakes of real stores: computing from values read before the right to write is
+//! held, locking the write set but not the read set, and applying or reading key by key. This code
+//! runs only if one of these bugs is enabled.
 
 use std::collections::BTreeSet;
 
@@ -16,27 +16,27 @@ use crate::core::ClientRef;
 use crate::members::Text;
 use crate::message::{Outcome, Part, RequestHeader};
 
-/// What is left of a transaction whose present step is in the log.
+/// The progress of a transaction that a planted bug has split into several log entries.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Torn {
     header: RequestHeader,
-    /// What the steps before have seen.
+    /// Values read by the earlier steps.
     seen: Vec<Option<Text>>,
-    /// What the present step has to see is known already.
+    /// True if `reads` already includes the results of the current step.
     is_seen: bool,
-    /// The parts of later steps.
+    /// Micro-operations left for later steps.
     rest: Vec<Part>,
-    /// The keys that the present step writes.
+    /// Keys that the current step writes.
     written: BTreeSet<Text>,
 }
 
 impl RaftCore {
-    /// Whether a planted bug takes transactions apart.
+    /// Returns whether an enabled planted bug makes transactions non-atomic.
     pub(super) fn tears_transactions(&self) -> bool {
         [Bug::R40, Bug::R41, Bug::R42, Bug::R43].into_iter().any(|bug| self.has(bug))
     }
 
-    /// Begins a transaction in the way of the planted bug.
+    /// Starts a transaction non-atomically, as the enabled planted bug dictates.
     pub(super) fn begin_torn(
         &mut self,
         step: &mut Step<'_>,
@@ -53,7 +53,8 @@ impl RaftCore {
         self.begin_next(step, client, Torn { header, rest: parts, ..Torn::default() });
     }
 
-    /// Reads and computes at once, and lets the log do no more than write the results.
+    /// Evaluates the transaction immediately, outside the log, and proposes only the resulting
+    /// writes.
     fn begin_computed(
         &mut self,
         step: &mut Step<'_>,
@@ -89,13 +90,13 @@ impl RaftCore {
         self.propose_step(step, client, parts, torn);
     }
 
-    /// Puts as many parts into the log as the planted bug takes at once.
+    /// Proposes as many of the remaining micro-operations as the planted bug puts in one entry.
     fn begin_next(&mut self, step: &mut Step<'_>, client: ClientRef, mut torn: Torn) {
         let count = match self.has(Bug::R43) {
-            // One read, or all that comes from the first write on.
+            // Take a single read, or everything from the first write onwards.
             true if torn.rest.first().is_some_and(Part::reads) => 1,
             true => torn.rest.len(),
-            // All up to the first write.
+            // Take everything up to and including the first write.
             false => torn.rest.iter().take_while(|part| part.reads()).count() + 1,
         };
         let later = torn.rest.split_off(count.min(torn.rest.len()));
@@ -111,7 +112,7 @@ impl RaftCore {
         torn: Torn,
     ) {
         let header = torn.header.clone();
-        // In a session the second step would count as the first one, sent again.
+        // Use no session: it would treat the second step as a retry of the first.
         let command = Command::Write {
             client: header.client.clone(),
             sequence: None,
@@ -122,7 +123,7 @@ impl RaftCore {
         self.begin_command_of(step, waiting, &header, command);
     }
 
-    /// A step was applied: goes on with the next, or answers.
+    /// Proposes the next step after one was applied, or replies to the client after the last.
     pub(super) fn go_on(
         &mut self,
         step: &mut Step<'_>,

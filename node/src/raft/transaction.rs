@@ -1,7 +1,7 @@
-//! Transactions over several keys: one entry of the log, so nothing happens between their parts,
-//! and their order is that of the log. That is strict serializability (Herlihy and Wing 1990, with
-//! the whole store as one object). One that only reads needs no entry: like any read it is answered
-//! at one moment of the state machine, by every member.
+//! Executes multi-key transactions. Each is one log entry, so it is atomic and the log orders it.
+//! This gives strict serializability (Herlihy and Wing 1990, with the whole store as one object). A
+//! read-only transaction needs no entry: like any read, any member can serve it from a single state
+//! of the state machine.
 
 use std::collections::BTreeMap;
 
@@ -10,26 +10,26 @@ use crate::members::Text;
 use crate::message::Part;
 use crate::trace::Place;
 
-/// What a transaction saw and leaves behind.
+/// The reads and writes of an evaluated transaction, before the writes are applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Draft {
-    /// For each part, the value it read.
+    /// The value that each micro-operation read; `None` for a write or a missing key.
     pub(super) seen: Vec<Option<Text>>,
-    /// What the keys hold afterwards.
+    /// The final value of each written key.
     pub(super) written: BTreeMap<Text, Text>,
 }
 
-/// Why nothing of a transaction happens.
+/// The reason why a transaction aborts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
-    /// A number would fall below 0, or is not a number.
+    /// An `Add` met a non-numeric value, overflowed or would give a negative result.
     Number,
-    /// A value, or all that is read, is too long.
+    /// An appended value, or the total of the values read, exceeds the size limit.
     TooLarge,
 }
 
 impl Machine {
-    /// All parts, one after the other, or none.
+    /// Executes the micro-operations in order, atomically.
     pub(super) fn transact(&mut self, at: Place, parts: &[Part]) -> Answer {
         match self.draft(parts) {
             Ok(Draft { seen, written }) => {
@@ -43,7 +43,7 @@ impl Machine {
         }
     }
 
-    /// All parts of a transaction that changes nothing, in the state after the entry `at`.
+    /// Executes a read-only transaction on the current state, which is the state after entry `at`.
     pub(super) fn read_all(&self, at: Place, parts: &[Part]) -> Answer {
         match self.draft(parts) {
             Ok(Draft { seen, .. }) => Answer::Transaction { committed: true, seen, at },
@@ -51,7 +51,7 @@ impl Machine {
         }
     }
 
-    /// What the parts would do now; changes nothing.
+    /// Computes a transaction's reads and writes without changing the state.
     pub(super) fn draft(&self, parts: &[Part]) -> Result<Draft, Refusal> {
         let mut draft = Draft::default();
         let mut bytes_read = 0;
@@ -113,7 +113,8 @@ mod tests {
         Part::Add { key: key.into(), amount, opening: 100 }
     }
 
-    /// Applies transactions as entries 1, 2, …; returns what each saw, `None` for a refused one.
+    /// Applies transactions as entries 1, 2, … and returns the reads of each, or `None` if it
+    /// aborted.
     fn seen(transactions: &[&[Part]]) -> (Machine, Vec<Option<Vec<Option<String>>>>) {
         let mut machine = Machine::default();
         let answers = transactions.iter().zip(1..).map(|(parts, index)| {

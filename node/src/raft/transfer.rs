@@ -1,5 +1,5 @@
-//! Handing the leadership over (Ongaro 2014, §3.10): no new commands, the target catches up, and is
-//! told to stand at once.
+//! Implements leadership transfer (Ongaro 2014, §3.10). The leader stops accepting commands, waits
+//! for the target to catch up, then sends it `TimeoutNow`.
 
 use super::core::{RaftCore, Step};
 use super::message::RaftBody;
@@ -8,7 +8,7 @@ use crate::core::ClientRef;
 use crate::members::Text;
 use crate::message::Outcome;
 
-/// A transfer at the leader that begins it.
+/// A leadership transfer in progress on the current leader.
 #[derive(Debug)]
 pub(super) struct Transfer {
     client: ClientRef,
@@ -16,7 +16,7 @@ pub(super) struct Transfer {
     pub(super) deadline_ns: u64,
 }
 
-/// A transfer at the former leader: it waits to hear who leads.
+/// A leadership transfer after the old leader stepped down, while it waits to learn the new leader.
 #[derive(Debug)]
 pub(super) struct Handover {
     client: ClientRef,
@@ -42,19 +42,19 @@ impl RaftCore {
             let message = format!("`{to}` is not a voter in this cluster");
             return step.reply(client, Outcome::failed("change-refused", message));
         }
-        // The target needs an election timeout at most, or will not make it.
+        // The transfer is abandoned if the target needs more than one election timeout.
         let deadline_ns = step.now.mono_ns.saturating_add(self.election_ns());
         let is_revoked = !self.has(Bug::R18);
         if let Some(leader) = self.leader_mut() {
-            // From now on followers may vote although they hear of this leader, and a message on
-            // its way cannot be called back: no lease holds any more in this term.
+            // Revoke the lease for the rest of the term: followers may now vote despite recent
+            // contact with this leader, and a `TimeoutNow` in flight cannot be recalled.
             leader.rounds.is_lease_revoked = is_revoked;
             leader.transfer = Some(Transfer { client, to: to.clone(), deadline_ns });
         }
         self.drive_transfer(step);
     }
 
-    /// Tells the target to stand once it has everything.
+    /// Sends `TimeoutNow` to the transfer target once its log has caught up.
     pub(super) fn drive_transfer(&mut self, step: &mut Step<'_>) {
         let Some(leader) = self.leading() else { return };
         let Some(transfer) = &leader.transfer else { return };
@@ -64,14 +64,14 @@ impl RaftCore {
         }
     }
 
-    /// The leader asks this node to stand.
+    /// Starts an election immediately, at the leader's request.
     pub(super) fn on_timeout_now(&mut self, step: &mut Step<'_>) {
         if self.is_voter() {
             self.campaign(step, true);
         }
     }
 
-    /// The target did not make it: this leader goes on.
+    /// Aborts a leadership transfer that has passed its deadline. This node remains leader.
     pub(super) fn end_late_transfer(&mut self, step: &mut Step<'_>) {
         let now_ns = step.now.mono_ns;
         let late = |transfer: &mut Transfer| now_ns >= transfer.deadline_ns;
@@ -84,7 +84,7 @@ impl RaftCore {
         }
     }
 
-    /// Another one leads: whoever asked for the transfer is told.
+    /// Replies to the client that requested a leadership transfer, once the new leader is known.
     pub(super) fn end_handover(&mut self, step: &mut Step<'_>) {
         if let Some(leader) = self.leader_node()
             && let Some(handover) = self.handover.take()

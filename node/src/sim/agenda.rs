@@ -1,10 +1,10 @@
-//! What is due when: a heap of small keys, and the happenings themselves in slots that are used
-//! again, so that sifting moves 24 bytes and nothing is allocated once a run is under way.
+//! Implements the simulator's event queue as a binary heap of small keys. The events live in
+//! reusable slots, so sifting moves only 24 bytes and a run in steady state does not allocate.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// Happenings by time; those of one moment in the order in which they were entered.
+/// A priority queue of events by time. Simultaneous events keep their insertion order.
 #[derive(Debug)]
 pub(super) struct Agenda<T> {
     due: BinaryHeap<Reverse<(u64, u64, u32)>>,
@@ -20,7 +20,6 @@ impl<T> Default for Agenda<T> {
 }
 
 impl<T> Agenda<T> {
-    /// Enters a happening.
     pub(super) fn enter(&mut self, at_ns: u64, happening: T) {
         let slot = match self.free.pop() {
             Some(slot) => {
@@ -37,7 +36,7 @@ impl<T> Agenda<T> {
         self.due.push(Reverse((at_ns, self.entered, slot)));
     }
 
-    /// Takes out the next happening: its time in ns, its number among all entered, and itself.
+    /// Removes the earliest event and returns its time in ns, its insertion number and the event.
     pub(super) fn next(&mut self) -> Option<(u64, u64, T)> {
         let Reverse((at_ns, number, slot)) = self.due.pop()?;
         self.free.push(slot);

@@ -1,25 +1,26 @@
-//! Draws: a generator for each concern, derived from the seed by name, so that a draw added in one
-//! place moves nothing elsewhere.
+//! Provides named random streams derived from one seed, so that an extra sample in one stream does
+//! not shift the others.
 
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::world::Delay;
 
-/// How often a [`Delay`] may double.
+/// Maximum number of times that the spread of a [`Delay`] doubles.
 const DOUBLINGS_MAX: u32 = 5;
 
-/// The draws of one concern.
+/// A deterministic random number generator for one named stream.
 #[derive(Debug, Clone)]
 pub struct Chance {
     generator: ChaCha8Rng,
 }
 
 impl Chance {
-    /// The draws of `seed` for `concern`: at most 24 bytes of ASCII, like `sim.network`.
+    /// Creates the stream `name` of `seed`. The name is at most 24 ASCII bytes, such as
+    /// `sim.network`.
     ///
     /// # Panics
-    /// If the name is longer.
+    /// Panics if the name is longer.
     pub fn new(seed: u64, concern: &str) -> Chance {
         assert!(
             concern.len() <= 24,
@@ -31,24 +32,24 @@ impl Chance {
         Chance { generator: ChaCha8Rng::from_seed(key) }
     }
 
-    /// A number below `bound`; 0 if that is 0.
+    /// Returns a uniform number in `0..bound`, or 0 if `bound` is 0.
     ///
-    /// Multiplies instead of rejecting, so that every draw takes one word; the bias, `bound` in
-    /// 2^64, is below any measurement.
+    /// Uses multiplication instead of rejection sampling, so each call consumes exactly one word.
+    /// The bias of `bound` in 2^64 is negligible.
     pub fn below(&mut self, bound: u64) -> u64 {
         let product = u128::from(self.generator.next_u64()) * u128::from(bound);
         u64::try_from(product >> 64)
             .expect("the upper half of a product of two 64-bit numbers has 64 bits")
     }
 
-    /// True in `per_mille` of 1,000 draws.
+    /// Returns true with a probability of `per_mille` / 1,000.
     pub fn happens(&mut self, per_mille: u16) -> bool {
         self.below(1000) < u64::from(per_mille)
     }
 
-    /// A delay in ns: at least `least_ns`, then uniform within a spread that doubles by coin, up to
-    /// five times. Mostly short and sometimes thirty times as long, so that overtaking is common.
-    /// Whole numbers only: no logarithm, which machines may round differently.
+    /// Samples a delay: `least_ns` plus a uniform part of the spread, doubled on each of up to five
+    /// consecutive coin flips. The long tail makes reordering common. Uses only integers, because
+    /// machines may round logarithms differently.
     pub fn delay_ns(&mut self, delay: Delay) -> u64 {
         let word = self.generator.next_u64();
         let doublings = word.trailing_ones().min(DOUBLINGS_MAX);

@@ -1,4 +1,4 @@
-//! A cluster in its world: what can be asked of it, what it tells, and the turns in between.
+//! Implements the simulated cluster: its public interface and its discrete-event loop.
 
 mod control;
 mod records;
@@ -20,53 +20,53 @@ use crate::message::{Outcome, RequestBody, RequestHeader};
 use crate::quorum::QuorumCore;
 use crate::raft::RaftCore;
 
-/// Where virtual time begins: not at 0, which some code takes for never.
+/// Initial virtual time. It is not 0, which some code treats as "never".
 const BEGIN_NS: u64 = 1_000_000;
 
-/// What a wall clock shows at virtual time 0, in ns since 1970: some day in 2006.
+/// Wall-clock time at virtual time 0, in ns since 1970 (a day in 2006).
 const EPOCH_NS: u64 = 1 << 60;
 
-/// What a cluster tells whoever drives it.
+/// An event that the simulated cluster reports to its caller.
 #[derive(Debug)]
 pub enum Notice {
     /// A reply reached its client.
     Reply {
-        /// Whose request it answers.
+        /// The client that sent the request.
         client: ClientRef,
-        /// The answer.
+        /// The outcome of the request.
         outcome: Outcome,
     },
-    /// A timer that was asked for.
+    /// A timer fired; holds the token that the caller set it with.
     Timer(u64),
-    /// A node ended by itself: its core panicked or stopped, or it refused its log.
+    /// A node exited on its own: its core panicked or stopped, or it rejected its log.
     Exited {
-        /// The node.
+        /// The node that exited.
         node: NodeIndex,
-        /// Why, in words.
+        /// A human-readable reason.
         reason: String,
     },
 }
 
-/// How much was done.
+/// Counters of the work done in a simulation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Starts of nodes.
+    /// Number of node starts, including restarts.
     pub starts: u64,
-    /// Happenings of any kind.
+    /// Number of events taken from the queue.
     pub happenings: u64,
-    /// Steps of cores.
+    /// Number of calls to `Core::step`.
     pub steps: u64,
-    /// Messages between nodes that were sent.
+    /// Number of messages sent between nodes.
     pub messages: u64,
-    /// Batches made durable.
+    /// Number of batches made durable.
     pub fsyncs: u64,
-    /// Records that restarted nodes read from their logs.
+    /// Number of log records replayed by restarted nodes.
     pub replayed: u64,
 }
 
 enum Happening<M> {
     Letter(Letter<M>),
-    /// A message of the kernel or of a client for one life of a node.
+    /// An input from the kernel or a client for one incarnation of a node.
     Inbound {
         at: NodeIndex,
         life: u64,
@@ -92,20 +92,21 @@ enum Happening<M> {
 
 struct Node<C: Core> {
     process: Option<Process<C>>,
-    /// Which life this is, or was: durable before anything of it is seen.
+    /// The current or most recent incarnation. It is durable before the node has any visible
+    /// effect.
     life: u64,
     disk: SimDisk,
     trace: TraceLog,
-    /// What its wall clock shows at a true time, in ns since 1970.
+    /// Maps true time to the node's wall-clock time, both in ns since 1970.
     wall_clock: Box<dyn Fn(u64) -> u64>,
 }
 
-/// A wall clock that is off by so much, always.
+/// Returns a wall clock with a constant skew.
 fn ahead_by(skew_ns: i64) -> Box<dyn Fn(u64) -> u64> {
     Box::new(move |true_ns| true_ns.saturating_add_signed(skew_ns))
 }
 
-/// A cluster of one store in a simulated world.
+/// A simulated cluster whose nodes all run a core of type `C`.
 pub struct Cluster<C: Core> {
     world: World,
     now_ns: u64,
@@ -113,20 +114,21 @@ pub struct Cluster<C: Core> {
     network: Network<C::Message>,
     nodes: Vec<Node<C>>,
     make: Box<dyn Fn(NodeIndex, u64) -> C>,
-    /// Told before anything else happens.
+    /// Notifications to return before the next event is processed.
     notices: VecDeque<Notice>,
     disks: Chance,
     timers: Chance,
     clients: Chance,
-    /// Reused from step to step.
+    /// Buffer for a step's effects, reused to avoid allocation.
     effects: Vec<Effect<C::Message>>,
     digest: Digest,
     counts: Counts,
 }
 
-/// A core whose cluster is compiled here, with the core: whoever drives it may be compiled for size.
+/// A core whose event loop is monomorphised in this crate, because the calling crate may be
+/// optimised for size.
 pub trait Simulated: Core + Sized {
-    /// [`Cluster::next_notice`], which is where the time goes.
+    /// Calls [`Cluster::next_notice`], the simulator's hot loop.
     fn next_notice(cluster: &mut Cluster<Self>) -> Option<Notice>;
 }
 
@@ -143,8 +145,8 @@ impl Simulated for RaftCore {
 }
 
 impl<C: Core> Cluster<C> {
-    /// A cluster whose nodes are all down. `make` makes the core of one life of a node, the first
-    /// being 1.
+    /// Creates a cluster with all nodes down. `make_core` builds the core for a node and an
+    /// incarnation number, which starts at 1.
     pub fn new(
         members: &Members,
         world: World,
@@ -176,73 +178,74 @@ impl<C: Core> Cluster<C> {
         }
     }
 
-    /// Virtual time, in ns.
+    /// Returns the current virtual time.
     pub fn now_ns(&self) -> u64 {
         self.now_ns
     }
 
-    /// All nodes.
+    /// Iterates over the indexes of all nodes, up or down.
     pub fn nodes(&self) -> impl Iterator<Item = NodeIndex> + use<C> {
         (0..u16::try_from(self.nodes.len()).expect("at most 1024 members exist")).map(NodeIndex)
     }
 
-    /// Whether a node's process runs, paused or not.
+    /// Returns whether a node's process is running or paused.
     pub fn is_up(&self, at: NodeIndex) -> bool {
         self.node(at).process.is_some()
     }
 
-    /// Whether a node's process is stopped.
+    /// Returns whether a node's process is up but paused.
     pub fn is_paused(&self, at: NodeIndex) -> bool {
         self.node(at).process.as_ref().is_some_and(Process::is_paused)
     }
 
-    /// The core of a node that is up.
+    /// Returns a node's core, or `None` if the node is down.
     pub fn core(&self, at: NodeIndex) -> Option<&C> {
         self.node(at).process.as_ref().map(Process::core)
     }
 
-    /// Whether messages from one node do not reach another.
+    /// Returns whether the directed link from `from` to `to` is cut.
     pub fn is_cut(&self, from: NodeIndex, to: NodeIndex) -> bool {
         self.network.is_cut(from, to)
     }
 
-    /// Which life of the node this is, or was; 0 before the first.
+    /// Returns a node's current or most recent incarnation; 0 before its first start.
     pub fn incarnation(&self, at: NodeIndex) -> u64 {
         self.node(at).life
     }
 
-    /// The disk of a node.
+    /// Returns a node's disk, which persists across restarts.
     pub fn disk(&self, at: NodeIndex) -> &SimDisk {
         &self.node(at).disk
     }
 
-    /// What a node told.
+    /// Returns a node's trace over all its incarnations.
     pub fn trace(&self, at: NodeIndex) -> &TraceLog {
         &self.node(at).trace
     }
 
-    /// What all nodes told, in their order.
+    /// Returns the traces of all nodes, in node order.
     pub fn into_traces(self) -> Vec<TraceLog> {
         self.nodes.into_iter().map(|node| node.trace).collect()
     }
 
-    /// Everything that happened so far, as one number.
+    /// Returns a hash of all events so far.
     pub fn digest(&self) -> Digest {
         self.digest
     }
 
-    /// How much was done so far.
+    /// Returns the counters of the work done so far.
     pub fn counts(&self) -> Counts {
         self.counts
     }
 
-    /// Asks for [`Notice::Timer`] with this token, not before `at_ns`.
+    /// Schedules a [`Notice::Timer`] with this token for `at_ns`, or for now if that is in the
+    /// past.
     pub fn call_at(&mut self, at_ns: u64, token: u64) {
         self.agenda.enter(at_ns.max(self.now_ns), Happening::Timer(token));
     }
 
-    /// Sends a client's request; false if the node is down and refuses the connection. If the node
-    /// dies before the answer, there is none.
+    /// Sends a client request to a node. Returns false if the node is down. No reply arrives if the
+    /// node dies before answering.
     pub fn request(
         &mut self,
         at: NodeIndex,
@@ -261,8 +264,7 @@ impl<C: Core> Cluster<C> {
         true
     }
 
-    /// Lets virtual time go on until something is to be told. `None`: nothing will ever happen
-    /// again.
+    /// Advances virtual time to the next notification. Returns `None` if no events remain.
     pub fn next_notice(&mut self) -> Option<Notice> {
         loop {
             if let Some(notice) = self.notices.pop_front() {
@@ -287,8 +289,7 @@ impl<C: Core> Cluster<C> {
                 }
             }
             Happening::Reply { from, life, client, outcome } => {
-                // A killed process resets its connections, and a reply that is still under way may
-                // be lost with it.
+                // A killed process resets its connections, so a reply in flight may be lost.
                 if self.lives(from, life) || self.clients.happens(500) {
                     return Some(Notice::Reply { client, outcome });
                 }
@@ -310,8 +311,8 @@ impl<C: Core> Cluster<C> {
         self.deliver(letter.to, Inbound { stamp, event });
     }
 
-    /// Hands something to a node: it takes a turn, or keeps it until it is resumed. A node that is
-    /// down never hears of it.
+    /// Delivers an input to a node, or queues it if the node is paused. Drops it if the node is
+    /// down.
     fn deliver(&mut self, at: NodeIndex, inbound: Inbound<C::Message>) {
         let Some(process) = &mut self.node_mut(at).process else { return };
         if process.is_paused() {
@@ -332,7 +333,7 @@ impl<C: Core> Cluster<C> {
         node.disk.sync_ends();
         let Some(process) = &mut node.process else { return };
         let event = Event::Durable { appended: process.synced() };
-        // The thread of the log has to tell the node, which may die before it hears of it.
+        // The log thread notifies the node after a delay, during which the node may die.
         let delay_ns = self.disks.below(20_000);
         self.enter_for(at, delay_ns, Inbound::of_kernel(event));
     }
@@ -343,10 +344,10 @@ impl<C: Core> Cluster<C> {
             lives && process.wake.is_some_and(|wake| wake.due_ns == due_ns)
         };
         let Some(process) = self.node_mut(at).process.as_mut().filter(is_current) else {
-            return; // it was overtaken by an earlier one
+            return; // superseded by an earlier wake-up
         };
         if process.is_paused() {
-            return; // looked after when it is resumed
+            return; // rescheduled when the node resumes
         }
         process.wake = None;
         if process.core().wake_at_ns().is_some_and(|at_ns| at_ns <= now_ns) {
@@ -356,7 +357,7 @@ impl<C: Core> Cluster<C> {
         }
     }
 
-    /// One turn of a node: a step, its effects in order, then the batch goes to the disk.
+    /// Steps a node's core, applies its effects in order, then submits the log batch to the disk.
     fn step(&mut self, at: NodeIndex, event: Event<C::Message>) {
         self.counts.steps += 1;
         let now_ns = self.now_ns;
@@ -367,12 +368,12 @@ impl<C: Core> Cluster<C> {
         let stepped = process.step(now, event, &mut effects);
         let mut ended = stepped.err();
         if ended.is_some() {
-            // Of a step that did not end, nothing leaves.
+            // A step that panicked has no effects.
             effects.clear();
         }
         let is_stop = |effect: &Effect<C::Message>| matches!(effect, Effect::Stop { .. });
         if effects.iter().any(is_stop) {
-            // Of one that stops the node, only what it tells.
+            // A step that stops the node keeps only its trace events.
             effects.retain(|effect| is_stop(effect) || matches!(effect, Effect::Trace(_)));
         }
         for effect in effects.drain(..) {
@@ -436,8 +437,8 @@ impl<C: Core> Cluster<C> {
         }
     }
 
-    /// Enters the node's next wake, unless an earlier one is entered: one that turns out needless
-    /// is cheaper than one per step.
+    /// Schedules the node's next wake-up unless an earlier one is pending. A spurious wake-up is
+    /// cheaper than rescheduling on every step.
     fn wake_later(&mut self, at: NodeIndex) {
         let node = self.node_mut(at);
         let life = node.life;
@@ -452,7 +453,7 @@ impl<C: Core> Cluster<C> {
         self.agenda.enter(due_ns, Happening::Wake { at, life, due_ns });
     }
 
-    /// Two nodes find each other, if both are up and both ways are open.
+    /// Schedules `LinkUp` on both nodes, if both are up and neither direction is cut.
     fn link_up(&mut self, one: NodeIndex, other: NodeIndex) {
         let is_open = !self.network.is_cut(one, other) && !self.network.is_cut(other, one);
         if !is_open || !self.is_up(one) || !self.is_up(other) {
@@ -469,7 +470,7 @@ impl<C: Core> Cluster<C> {
         self.agenda.enter(self.now_ns + delay_ns, happening);
     }
 
-    /// Enters something for the present life of a node.
+    /// Schedules an input for the current incarnation of a node.
     fn enter_for(&mut self, at: NodeIndex, delay_ns: u64, inbound: Inbound<C::Message>) {
         let life = self.node(at).life;
         self.enter(delay_ns, Happening::Inbound { at, life, inbound });
@@ -488,7 +489,7 @@ impl<C: Core> Cluster<C> {
         &mut self.nodes[usize::from(at.0)]
     }
 
-    /// The process that takes a turn right now.
+    /// Returns the process of a node, which must be up.
     fn process(&mut self, at: NodeIndex) -> &mut Process<C> {
         self.node_mut(at).process.as_mut().expect("only a running process has effects")
     }

@@ -1,22 +1,20 @@
-//! One number for everything that happened, in order: two runs that differ anywhere differ here,
-//! but for one chance in 2^64.
+//! Hashes all events of a run in order. Two different runs collide with a probability of 2^-64.
 
 use std::hash::{Hash, Hasher};
 
-/// A running hash. Fixed, unlike std's hasher, which is drawn per process; no guard against those
-/// who search for collisions.
+/// A running hash that, unlike std's hasher, is the same in every process. It is not cryptographic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Digest(u64);
 
 impl Digest {
-    /// Takes a value in.
+    /// Feeds a value into the hash.
     pub fn take(&mut self, value: &(impl Hash + ?Sized)) {
         value.hash(self);
     }
 
-    /// The number so far.
+    /// Returns the hash of all values so far.
     pub fn value(self) -> u64 {
-        // The finaliser of MurmurHash3: the last word taken in reaches every bit.
+        // The MurmurHash3 finaliser spreads the last word over all bits.
         let mut mixed = self.0;
         mixed = (mixed ^ (mixed >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);
         mixed = (mixed ^ (mixed >> 33)).wrapping_mul(0xc4ce_b9fe_1a85_ec53);
@@ -43,7 +41,7 @@ impl Hasher for Digest {
         if !rest.is_empty() {
             let mut word = [0; 8];
             word[..rest.len()].copy_from_slice(rest);
-            // The length tells `a` from `a\0`.
+            // Mixing in the length distinguishes `a` from `a\0`.
             self.word(u64::from_le_bytes(word) ^ ((rest.len() as u64) << 56));
         }
     }

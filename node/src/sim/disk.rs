@@ -1,10 +1,10 @@
-//! A disk in memory that holds a log's real bytes and forgets, at a crash, what it likes of those
-//! that were not synced.
+//! Simulates a disk in memory. It holds the log's real bytes and loses an arbitrary part of the
+//! unsynced ones in a crash.
 //!
-//! An fsync takes time, so it is in two parts: [`Storage::sync`] only begins it, and the owner of
-//! the world ends it with [`SimDisk::sync_ends`]. Between the two a crash may leave anything of the
-//! unsynced end: nothing, all of it, or a part, sector by sector (Pillai et al., OSDI 2014, §3:
-//! appends are neither atomic nor ordered within a file).
+//! An fsync takes time, so it has two halves: [`Storage::sync`] starts it, and the simulator
+//! completes it with [`SimDisk::sync_ends`]. A crash in between keeps none, all or some sectors of
+//! the unsynced tail (Pillai et al., OSDI 2014, §3: appends are neither atomic nor ordered within a
+//! file).
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -12,23 +12,24 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use super::chance::Chance;
 use crate::wal::Storage;
 
-/// What a disk writes as a whole, in bytes.
+/// The unit of atomic writes.
 const SECTOR_BYTES: usize = 512;
 
 #[derive(Debug, Default)]
 struct Platter {
     bytes: Vec<u8>,
-    /// So many of them survive every crash, unless the whole file does not.
+    /// Length of the prefix that survives a crash, unless the crash undoes a replacement of the
+    /// file.
     durable: usize,
-    /// What the file held before it was replaced, while the directory may still name that.
+    /// The file's previous content, kept until its replacement is durable.
     before: Option<Vec<u8>>,
 }
 
-/// A handle of the disk of one node. Clones are handles of the same disk; it outlives the node's
+/// A handle to one node's simulated disk. Clones share the disk, which outlives the node's
 /// processes.
 #[derive(Clone, Debug, Default)]
 pub struct SimDisk {
-    // Only because a storage must be able to move to a thread; nobody else ever holds it.
+    // The mutex is never contended; it exists only because `Storage` requires `Send`.
     platter: Arc<Mutex<Platter>>,
 }
 
@@ -37,22 +38,22 @@ impl SimDisk {
         self.platter.lock().expect("no holder of this lock panics")
     }
 
-    /// The fsync that was begun last returns: all that was written is durable.
+    /// Completes the pending fsync, making all written bytes durable.
     pub fn sync_ends(&self) {
         let mut platter = self.platter();
         platter.durable = platter.bytes.len();
         platter.before = None;
     }
 
-    /// Bytes that were written and are not durable.
+    /// Returns the number of bytes that are written but not yet durable.
     pub fn unsynced(&self) -> usize {
         let platter = self.platter();
         platter.bytes.len() - platter.durable
     }
 
-    /// A crash: draws which file the directory names, the replaced one or the new, and what is left
-    /// of the end that was not synced. One time in three nothing, one in three everything, else a
-    /// cut anywhere, with any sector before it lost, which then reads as zeros.
+    /// Simulates a crash. A pending file replacement is undone half of the time. With equal
+    /// probability, the unsynced tail is then dropped, kept, or truncated at a random offset with
+    /// random sectors zeroed.
     pub fn crash(&self, chance: &mut Chance) {
         let mut platter = self.platter();
         if let Some(before) = platter.before.take()
@@ -124,9 +125,8 @@ impl Storage for SimDisk {
         Ok(())
     }
 
-    /// As [`Storage::sync`], this only begins: until [`SimDisk::sync_ends`] a crash may leave the
-    /// old content. The log is never replaced while an fsync of it is under way, so all of the old
-    /// content is durable.
+    /// Starts the replacement: until [`SimDisk::sync_ends`], a crash may restore the old content.
+    /// The log is never replaced during an fsync, so all of the old content is durable.
     fn replace(&mut self, content: &[u8]) -> io::Result<()> {
         let mut platter = self.platter();
         let before = std::mem::replace(&mut platter.bytes, content.to_vec());
@@ -143,7 +143,7 @@ mod tests {
     use super::*;
     use crate::wal::{Batch, Wal};
 
-    /// Commits one batch of these records; the fsync has only begun.
+    /// Writes these records as one batch without completing the fsync.
     fn commit(wal: &mut Wal<SimDisk>, records: &[&str]) {
         let mut batch = Batch::default();
         records.iter().for_each(|record| batch.push(record.as_bytes()));

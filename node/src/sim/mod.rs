@@ -1,31 +1,30 @@
-//! The simulator: a whole cluster of cores in one thread, in virtual time, decided by one seed.
+//! Simulates a whole cluster of cores deterministically, in one thread and in virtual time.
 //!
-//! A [`Cluster`] is to cores what the [`driver`](crate::driver) and the kernel are: it keeps the
-//! promises in [`core`](crate::core) **and nothing more**. Messages are lost, doubled, late and
-//! overtaken; links are cut in one direction or both; an fsync takes its time, and a crash leaves
-//! of what was not synced what the disk happened to have; a paused node finds its timers late and
-//! its inbox full; wall clocks differ. The log is the real one ([`wal`](crate::wal)), encoded, torn
-//! and replayed through [`Core::load`](crate::core::Core::load).
+//! A [`Cluster`] replaces the [`driver`](crate::driver) and the kernel. It provides the guarantees
+//! listed in [`core`](crate::core) **and nothing more**. Messages are lost, duplicated, delayed and
+//! reordered. Links are cut in one or both directions. An fsync takes time, and a crash keeps an
+//! arbitrary part of the unsynced data. A paused node resumes with late timers and a full inbox.
+//! Wall clocks are skewed. The write-ahead log is the real one ([`wal`](crate::wal)): it is
+//! encoded, torn and replayed through [`Core::load`](crate::core::Core::load).
 //!
-//! **The main decision: the world outside is driven by the same queue.** Whoever owns a cluster
-//! asks for timers and gets replies, timers and exits back, one [`Notice`] at a time, in the order
-//! of virtual time. So clients and faults live outside (the harness has its own, which read a
-//! plan), and the simulator knows no operation, history or schedule. Not taken: a simulated socket
-//! and disk below the real driver. It would also test the driver, but the order of its tasks is the
-//! runtime's, and a run would cost a hundred times as much.
+//! The caller shares the simulator's event queue. It sets timers and receives replies, timers and
+//! node exits, one [`Notice`] at a time, in virtual-time order. Clients and faults therefore live
+//! in the caller, and the simulator knows nothing of operations, histories or schedules. Simulating
+//! sockets and disks below the real driver would test the driver too, but the async runtime would
+//! decide the task order and a run would cost a hundred times as much.
 //!
-//! | file | is |
+//! | Module | Purpose |
 //! |---|---|
-//! | `cluster` | what is asked of a cluster, and its turns |
-//! | `world` | how the world treats it: delays, losses, skews |
-//! | `network` | which message arrives, and when |
-//! | `disk` | what survives a crash |
-//! | `process` | one life of a node: core, log, clocks |
-//! | `panics` | where a core panicked |
-//! | `trace` | what nodes told, as values; printed on demand |
-//! | `agenda`, `chance`, `digest` | what is due when; draws by concern; one number for all that happened |
+//! | `cluster` | The public interface and the event loop |
+//! | `environment` | Delay, loss and clock skew parameters |
+//! | `network` | Message delivery |
+//! | `disk` | Crash behaviour of storage |
+//! | `process` | One incarnation of a node: core, log and clocks |
+//! | `panics` | Capture of panics in cores |
+//! | `trace` | In-memory traces, printed on demand |
+//! | `queue`, `rng`, `digest` | The event queue, named random streams and the hash of a run |
 //!
-//! Absent: any clock, any thread, any chance but the seed's.
+//! The simulator uses no real clock, no threads and no randomness other than the seed.
 
 mod agenda;
 mod chance;

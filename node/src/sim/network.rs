@@ -1,32 +1,32 @@
-//! Which message between nodes arrives, and when.
+//! Simulates the loss, duplication and delay of messages between nodes.
 //!
-//! Every directed link stands for itself: a cut from n1 to n2 leaves the way from n2 to n1 open,
-//! which is harder on a core than a real one-way cut, under which TCP soon closes both ways.
+//! Directed links are independent: a cut from n1 to n2 leaves n2 to n1 open. That is harsher than a
+//! real one-way partition, in which TCP soon closes both directions.
 
 use super::chance::Chance;
 use super::world::World;
 use crate::members::NodeIndex;
 
-/// A message on its way.
+/// A message in flight between two simulated nodes.
 #[derive(Clone, Debug)]
 pub(super) struct Letter<M> {
     pub(super) from: NodeIndex,
-    /// Which life of its sender sent it.
+    /// The sender's incarnation when it sent the message.
     pub(super) from_life: u64,
     pub(super) to: NodeIndex,
-    /// The sender's stamp.
+    /// The sender's Lamport timestamp.
     pub(super) lamport: u64,
     pub(super) message: M,
 }
 
-/// What becomes of a message that is sent: when its copies arrive, in ns from now.
+/// The delays in ns of a message and its duplicate. `None` means that the copy does not arrive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Fate {
     pub(super) first: Option<u64>,
     pub(super) second: Option<u64>,
 }
 
-/// The links of a cluster.
+/// The directed links between all nodes of a simulated cluster.
 #[derive(Debug)]
 pub(super) struct Network<M> {
     nodes: usize,
@@ -37,7 +37,7 @@ pub(super) struct Network<M> {
 #[derive(Debug)]
 struct Link<M> {
     is_cut: bool,
-    /// What waits for the heal.
+    /// Messages held back until the link is healed.
     held: Vec<Letter<M>>,
 }
 
@@ -59,19 +59,19 @@ impl<M: Clone> Network<M> {
         self.links[usize::from(from.0) * self.nodes + usize::from(to.0)].is_cut
     }
 
-    /// Cuts a directed link. What is on its way meets the cut when it would arrive.
+    /// Cuts a directed link. The cut also affects messages in flight, at their arrival time.
     pub(super) fn cut(&mut self, from: NodeIndex, to: NodeIndex) {
         self.link(from, to).is_cut = true;
     }
 
-    /// Heals a directed link; returns what waited.
+    /// Heals a directed link and returns the messages that it held back.
     pub(super) fn heal(&mut self, from: NodeIndex, to: NodeIndex) -> Vec<Letter<M>> {
         let link = self.link(from, to);
         link.is_cut = false;
         std::mem::take(&mut link.held)
     }
 
-    /// Draws the fate of a message.
+    /// Samples whether a message is lost or duplicated, and the delay of each copy.
     pub(super) fn send(&mut self, world: &World) -> Fate {
         let is_lost = self.chance.happens(world.lost_per_mille);
         let is_doubled = self.chance.happens(world.doubled_per_mille);
@@ -80,8 +80,8 @@ impl<M: Clone> Network<M> {
         Fate { first: (!is_lost).then_some(arrives_ns), second }
     }
 
-    /// A message arrives: gives it back unless its link is cut, which keeps it or loses it. What a
-    /// node sent before it died may have died with it: a killed process resets its connections.
+    /// Returns the message if it can be delivered. A cut link holds it back or drops it. If the
+    /// sender has died, the message may be lost, because a killed process resets its connections.
     pub(super) fn arrive(
         &mut self,
         letter: Letter<M>,
@@ -100,7 +100,7 @@ impl<M: Clone> Network<M> {
         None
     }
 
-    /// A delay between nodes.
+    /// Samples a node-to-node delay.
     pub(super) fn delay_ns(&mut self, world: &World) -> u64 {
         self.chance.delay_ns(world.peers)
     }

@@ -1,22 +1,22 @@
-//! A core's panic ends the simulated process, not the simulator, and says where it was: failures at
-//! different places are different ones.
+//! Catches panics in cores, so that a panic ends only the simulated process. The report includes
+//! the source location, which distinguishes one failure from another.
 //!
-//! Only the panic hook learns the place. So the first cluster of a program wraps the hook that it
-//! finds: panics of simulated cores are kept for [`caught`] and not printed, as thousands of runs may
-//! panic at one place; all others go on to the hook that was there.
+//! Only the panic hook sees the location, so the first cluster wraps the existing hook. Panics in
+//! cores are saved for [`catch_core_panic`] and not printed, because thousands of runs may panic at
+//! the same location. Other panics go to the original hook.
 
 use std::cell::{Cell, RefCell};
 use std::panic::{self, AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
 
 thread_local! {
-    /// Whether this thread runs a core's code right now.
+    /// Whether this thread is currently running a core's code.
     static IS_CORE: Cell<bool> = const { Cell::new(false) };
-    /// Where it panicked last.
+    /// Source location of the latest panic in a core on this thread.
     static PLACE: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// Wraps the panic hook, once.
+/// Wraps the panic hook. Later calls do nothing.
 pub(super) fn watch() {
     static WATCHED: Once = Once::new();
     WATCHED.call_once(|| {
@@ -31,11 +31,10 @@ pub(super) fn watch() {
     });
 }
 
-/// Runs a core's code. Whatever it left half-done is dropped with the core.
+/// Runs a core's code and catches a panic. Inconsistent state is dropped with the core.
 ///
 /// # Errors
-/// What a real process would have printed when it panicked: the place, and on the next line the
-/// message.
+/// Returns the text that a real process would print: the location, then the message on a new line.
 pub(super) fn caught<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     IS_CORE.set(true);
     let done = catch_unwind(AssertUnwindSafe(run));

@@ -1,5 +1,5 @@
-//! One life of a node: its core, its log, its clocks, and what waits for it while it is paused. The
-//! same parts as in [`driver`](crate::driver), without sockets.
+//! Simulates one incarnation of a node: its core, log and clocks, and its inbox while paused. These
+//! mirror the parts of the [`driver`](crate::driver), without sockets.
 
 use std::path::Path;
 
@@ -9,67 +9,67 @@ use crate::core::{Core, Effect, Event, Now, Stamp};
 use crate::lamport::Lamport;
 use crate::wal::{Batch, Wal};
 
-/// Stands for the log's path in messages.
+/// The log's path in error messages.
 const WAL_NAME: &str = "the simulated disk";
 
-/// What arrived for a core.
+/// An event to deliver to a core.
 #[derive(Clone, Debug)]
 pub(super) struct Inbound<M> {
-    /// The sender's stamp.
+    /// The sender's incarnation and Lamport timestamp.
     pub(super) stamp: Stamp,
     pub(super) event: Event<M>,
 }
 
 impl<M> Inbound<M> {
-    /// Something that nobody sent.
+    /// Wraps a local event, which has no sender and therefore a zero timestamp.
     pub(super) fn of_kernel(event: Event<M>) -> Inbound<M> {
         let stamp = Stamp { incarnation: 0, lamport: 0 };
         Inbound { stamp, event }
     }
 }
 
-/// A wake on the agenda.
+/// A wake-up in the event queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct EnteredWake {
-    /// What the core wanted.
+    /// The time that the core requested.
     pub(super) wanted_ns: u64,
-    /// When it will be.
+    /// The time at which the timer fires, including its simulated lateness.
     pub(super) due_ns: u64,
 }
 
-/// What the disk is to do in one go: replace the log, if there is a content, then append.
+/// The next disk write: an optional replacement of the log, followed by an append.
 #[derive(Debug, Default)]
 struct Work {
     content: Option<Vec<Vec<u8>>>,
-    /// Records, replacements among them, that the content stands for.
+    /// Number of records, including replacements, that the replacement supersedes.
     covered: u64,
     batch: Batch,
 }
 
-/// A running node.
+/// One running incarnation of a simulated node.
 pub(super) struct Process<C: Core> {
     core: C,
     pub(super) lamport: Lamport,
     pub(super) next_seq: u64,
     wal: Wal<SimDisk>,
-    /// What is collected while the disk is busy.
+    /// Writes that accumulate while the disk is busy.
     collecting: Work,
-    /// Records at the disk; 0 if it is idle.
+    /// Number of records in the fsync in progress; 0 if the disk is idle.
     at_disk: u64,
-    /// Records of this life that are durable.
+    /// Number of records that this incarnation has made durable.
     durable: u64,
-    /// Some while it is paused.
+    /// Queued inputs; `Some` exactly while the process is paused.
     inbox: Option<Vec<Inbound<C::Message>>>,
-    /// The wake that is entered for it.
+    /// The pending wake-up, if any.
     pub(super) wake: Option<EnteredWake>,
 }
 
 impl<C: Core> Process<C> {
-    /// Starts a life, the `nth` of all nodes: replays the log into the core. Returns how many
-    /// records it held, too.
+    /// Replays the log into the core, and returns the process and the number of records replayed.
+    /// `start_number` counts starts across all nodes.
     ///
     /// # Errors
-    /// Why the node refuses to start, in words.
+    /// Returns the reason why the node refuses to start.
     pub(super) fn start(core: C, nth: u64, disk: SimDisk) -> Result<(Process<C>, u64), String> {
         let mut core = core;
         let replay = || Wal::recover(disk, Path::new(WAL_NAME), &mut |record| core.load(record));
@@ -92,17 +92,17 @@ impl<C: Core> Process<C> {
         &self.core
     }
 
-    /// Steps the core.
+    /// Passes one event to the core.
     ///
     /// # Errors
-    /// The message of its panic: a real process would have ended.
+    /// Returns the panic message if the core panics. A real process would have exited.
     pub(super) fn step(
         &mut self,
         now: Now,
         event: Event<C::Message>,
         effects: &mut Vec<Effect<C::Message>>,
     ) -> Result<(), String> {
-        // By reference: whatever a closure owns is copied twice on its way through `catch_unwind`.
+        // Capture by reference: data that a closure owns is copied twice by `catch_unwind`.
         let mut event = Some(event);
         caught(|| {
             if let Some(event) = event.take() {
@@ -116,7 +116,7 @@ impl<C: Core> Process<C> {
         self.collecting.batch.push(record);
     }
 
-    /// Replaces the log by these records: what was collected before is in them.
+    /// Queues a replacement of the log with `records`, which supersede all pending writes.
     pub(super) fn replace(&mut self, records: Vec<Vec<u8>>) {
         let work = &mut self.collecting;
         work.covered += u64::from(work.batch.records()) + 1;
@@ -124,8 +124,7 @@ impl<C: Core> Process<C> {
         work.content = Some(records);
     }
 
-    /// Hands to the disk what was collected, unless it is busy or there is nothing: true if an
-    /// fsync begins.
+    /// Writes the pending records unless the disk is busy. Returns true if an fsync starts.
     pub(super) fn submit(&mut self) -> bool {
         let work = &mut self.collecting;
         let records = work.covered + u64::from(work.batch.records());
@@ -141,7 +140,7 @@ impl<C: Core> Process<C> {
         true
     }
 
-    /// The fsync returned: how many records of this life are durable.
+    /// Completes the fsync and returns the number of records this incarnation has made durable.
     pub(super) fn synced(&mut self) -> u64 {
         self.durable += std::mem::take(&mut self.at_disk);
         self.durable
@@ -155,15 +154,15 @@ impl<C: Core> Process<C> {
         self.inbox.get_or_insert_default();
     }
 
-    /// Continues; returns what arrived meanwhile, what the disk said first, as the driver looks
-    /// there first.
+    /// Resumes the process and returns its queued inputs, disk events first, as the real driver
+    /// does.
     pub(super) fn resume(&mut self) -> Vec<Inbound<C::Message>> {
         let mut inbox = self.inbox.take().unwrap_or_default();
         inbox.sort_by_key(|inbound| !matches!(inbound.event, Event::Durable { .. }));
         inbox
     }
 
-    /// Keeps what arrives while it is paused.
+    /// Queues an input for a paused process.
     pub(super) fn keep(&mut self, inbound: Inbound<C::Message>) {
         self.inbox.get_or_insert_default().push(inbound);
     }

@@ -1,4 +1,4 @@
-//! The promises of a driver, one by one, with a core so small that everything about it is known.
+//! Tests that the simulator provides each guarantee of the driver, using a minimal core.
 
 use std::collections::BTreeSet;
 
@@ -12,18 +12,18 @@ const MS: u64 = 1_000_000;
 const N1: NodeIndex = NodeIndex(0);
 const N2: NodeIndex = NodeIndex(1);
 
-/// Appends what it is told to put and answers when that is durable; tells its peers at once; counts
-/// what it hears.
+/// A minimal core that logs each put, notifies its peers at once, replies when the put is durable,
+/// and records the events it receives.
 #[derive(Default)]
 struct Notebook {
     me: u16,
-    /// Values found in the log.
+    /// Values recovered from the log.
     found: Vec<String>,
-    /// Values appended in this life, in order.
+    /// Values appended in this incarnation, in order.
     appended: Vec<String>,
     waiting: Vec<ClientRef>,
     answered: usize,
-    /// Who was heard, in order.
+    /// Senders of the received messages, in order.
     heard: Vec<NodeIndex>,
     links: Vec<NodeIndex>,
     wake_at_ns: Option<u64>,
@@ -89,7 +89,7 @@ fn lossless() -> World {
     World { lost_per_mille: 0, doubled_per_mille: 0, ..World::default() }
 }
 
-/// Three notebooks that were started and found each other.
+/// Returns a cluster of three started and connected nodes.
 fn cluster(world: World, seed: u64) -> Cluster<Notebook> {
     let members = Members::new(["n1", "n2", "n3"]).unwrap();
     let mut cluster =
@@ -100,7 +100,7 @@ fn cluster(world: World, seed: u64) -> Cluster<Notebook> {
     cluster
 }
 
-/// Lets time pass; returns what was told meanwhile.
+/// Advances virtual time by `span_ns` and returns the notifications from that period.
 fn run_for(cluster: &mut Cluster<Notebook>, span_ns: u64) -> Vec<Notice> {
     cluster.call_at(cluster.now_ns() + span_ns, u64::MAX);
     std::iter::from_fn(|| match cluster.next_notice() {

@@ -1,33 +1,34 @@
-//! What a node told, kept as values: printing a line costs more than the step that it tells of.
+//! Keeps a simulated node's trace as structured values, because formatting a line costs more than
+//! the step it describes.
 
 use std::io;
 
 use crate::members::Text;
 use crate::trace::{TraceEvent, Tracer};
 
-/// One event with what stands on every line.
+/// A trace event with the fields common to all trace lines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TraceEntry {
-    /// Which life of the node.
+    /// The node's incarnation, from 1.
     pub incarnation: u64,
-    /// Its number within that life, from 0.
+    /// Sequence number within the incarnation, from 0.
     pub seq: u64,
     /// Virtual time, in ns.
     pub mono_ns: u64,
-    /// The node's Lamport stamp.
+    /// The node's Lamport timestamp.
     pub lamport: u64,
-    /// What happened.
+    /// The traced event.
     pub event: TraceEvent,
 }
 
-/// The trace of one node over all its lives.
+/// The trace of one simulated node across all its incarnations.
 #[derive(Clone, Debug)]
 pub struct TraceLog {
     node: Text,
     entries: Vec<TraceEntry>,
 }
 
-/// Entries that a log has room for at once: what a node tells in some seconds. Growing copies them.
+/// Preallocated entries, enough for a few seconds of tracing. This avoids copying as the log grows.
 const ROOM: usize = 1 << 14;
 
 impl TraceLog {
@@ -39,20 +40,20 @@ impl TraceLog {
         self.entries.push(entry);
     }
 
-    /// Whose trace it is.
+    /// Returns the name of the traced node.
     pub fn node(&self) -> &Text {
         &self.node
     }
 
-    /// All events, in order.
+    /// Returns all entries, oldest first.
     pub fn entries(&self) -> &[TraceEntry] {
         &self.entries
     }
 
-    /// Writes the lines that a real node would have written: by the same printer.
+    /// Writes the trace as JSON lines, with the same formatter as a real node.
     ///
     /// # Errors
-    /// If `out` cannot be written.
+    /// Fails if `out` cannot be written.
     pub fn write_lines(&self, out: &mut impl io::Write) -> io::Result<()> {
         for life in self.entries.chunk_by(|one, next| one.incarnation == next.incarnation) {
             let mut tracer = Tracer::new(self.node.clone(), life[0].incarnation, &mut *out);

@@ -1,43 +1,42 @@
-//! How the simulated world treats a cluster, as plain numbers.
+//! Defines the parameters of the simulated network, disks and clocks.
 
 const US: u64 = 1_000;
 const MS: u64 = 1_000_000;
 
-/// How long something takes; see [`Chance::delay_ns`](super::Chance::delay_ns).
+/// A long-tailed delay distribution; see [`Chance::delay_ns`](super::Chance::delay_ns).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Delay {
-    /// At least so long, in ns.
+    /// The minimum delay.
     pub least_ns: u64,
-    /// And up to so much longer half of the time, up to 32 times as much once in 32.
+    /// Bound of the random extra delay in half of the samples. One in 32 has 32 times this bound.
     pub spread_ns: u64,
 }
 
-/// The world a cluster lives in. The default is a local network with rare losses, a quick disk, and
-/// wall clocks that agree.
+/// The parameters of a simulated environment. The default is a local network with rare losses, a
+/// fast disk and synchronised wall clocks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct World {
-    /// A message's way from node to node.
+    /// Delay of a message between nodes.
     pub peers: Delay,
-    /// A request's way to a node, and a reply's way back. Both are on one connection: never lost
-    /// while both ends live.
+    /// One-way delay of a client's request or reply. Neither is lost while both ends are alive.
     pub clients: Delay,
-    /// Messages between nodes that are lost on a link that is not cut, of 1,000.
+    /// Probability that a message on an uncut link between nodes is lost.
     pub lost_per_mille: u16,
-    /// Messages that arrive twice, of 1,000.
+    /// Probability that a message is duplicated.
     pub doubled_per_mille: u16,
-    /// By how much the second copy may be later, in ns: long enough to meet another life of its
+    /// Maximum extra delay of a duplicate; long enough to reach a later incarnation of the
     /// receiver.
     pub double_late_ns_max: u64,
-    /// Messages on a cut link that wait there until it is healed, as TCP would send them again, of
-    /// 1,000; the others are lost.
+    /// Probability that a message on a cut link is delivered after the heal, as TCP would
+    /// retransmit it. The other messages are lost.
     pub held_by_cut_per_mille: u16,
-    /// From the hand-over of a batch to the disk until it is durable.
+    /// Time from submitting a batch to the disk until it is durable.
     pub fsync: Delay,
-    /// How late a timer may fire, in ns.
+    /// Maximum lateness of a timer.
     pub timer_late_ns_max: u64,
-    /// By how much each node's wall clock is ahead, in ns; nodes past the end of the list are not.
+    /// Offset of each node's wall clock; 0 for nodes beyond the end of the list.
     pub wall_skew_ns: Vec<i64>,
-    /// Whether what nodes trace is kept. It always counts in the digest.
+    /// Whether trace events are stored. They are added to the digest either way.
     pub keeps_traces: bool,
 }
 
@@ -51,7 +50,7 @@ impl Default for World {
             double_late_ns_max: 500 * MS,
             held_by_cut_per_mille: 500,
             fsync: Delay { least_ns: 50 * US, spread_ns: 300 * US },
-            // Timers of the real driver have a grain of a millisecond.
+            // The real driver's timers have a resolution of one millisecond.
             timer_late_ns_max: MS,
             wall_skew_ns: Vec::new(),
             keeps_traces: true,

@@ -1,14 +1,14 @@
-//! What a Raft node writes to its trace. The names and their order are a contract with the reader;
-//! `tests/golden/raft_trace.jsonl` holds both sides to it.
+//! Defines the trace events of a Raft node. The field names and their order are a contract with the
+//! reader, which `tests/golden/raft_trace.jsonl` enforces on both sides.
 //!
-//! Indexes count from 1, and 0 is nothing; terms count from 0. A member is named by its id, which
-//! is the node's name at first and a fresh one after its data were lost.
+//! Log indexes start at 1, with 0 meaning no entry. Terms start at 0. A member's ID is initially
+//! its node's name, and a new ID after the node loses its data.
 
 use serde::{Serialize, Serializer};
 
 use crate::members::Text;
 
-/// (index, term) of an entry.
+/// The index and term of a log entry.
 pub type Place = (u64, u64);
 
 /// A 64-bit hash, printed as 16 hex digits: numbers above 2^53 are not exact for every JSON reader.
@@ -26,50 +26,50 @@ impl Serialize for Hash64 {
     }
 }
 
-/// Who asked for a command, as far as the request said so.
+/// The client that submitted a command, to the extent that the request identified it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize)]
 pub struct Origin {
     /// The client's name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client: Option<Text>,
-    /// The client's number of the command.
+    /// The client's sequence number for the command.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sequence: Option<u64>,
-    /// The session, if the command belongs to one: the index of the entry that opened it.
+    /// The command's session ID, if any: the index of the entry that opened the session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session: Option<u64>,
 }
 
-/// What happened at a Raft node.
+/// An event in the trace of a Raft node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum RaftEvent {
-    /// The node begins to serve with what it found on its disk. Its log follows at once, as
-    /// `append` events, and one `fsync`.
+    /// The node starts serving from its recovered state. Its log follows immediately, as `append`
+    /// events and one `fsync`.
     RaftStart {
-        /// The id of the member this node is.
+        /// This node's member ID.
         member: Text,
         /// The durable term.
         term: u64,
         /// The durable vote of that term.
         vote: Option<Text>,
-        /// The last entry that is not in the log any more.
+        /// The last compacted entry.
         base: Place,
         /// The last entry of the log.
         last: Place,
-        /// What is known to be committed: the snapshot.
+        /// The commit index, which at startup is the snapshot's index.
         commit: u64,
-        /// What the state machine holds: the snapshot.
+        /// The applied index, which at startup is the snapshot's index.
         applied: u64,
         /// Hash of the state machine.
         state_hash: Hash64,
-        /// Everybody in the configuration.
+        /// All members of the configuration.
         members: Vec<Text>,
-        /// Who votes.
+        /// The voting members.
         voters: Vec<Text>,
-        /// During a joint configuration: who voted before.
+        /// The previous voters, in a joint configuration.
         voters_old: Option<Vec<Text>>,
-        /// Who only receives.
+        /// The non-voting members.
         learners: Vec<Text>,
         /// How reads are served: `read-index`, `lease` or `local`.
         reads: &'static str,
@@ -79,154 +79,153 @@ pub enum RaftEvent {
         election_ms: u64,
         /// Time between heartbeats, in ms.
         heartbeat_ms: u64,
-        /// A snapshot is taken after so many entries.
+        /// Number of entries between snapshots.
         snapshot_every: u64,
-        /// The time namespace's shift of the monotonic clock, in ns: subtract it from every
-        /// `mono_ns`.
+        /// The time namespace's monotonic clock offset. Subtract it from every `mono_ns`.
         mono_offset_ns: i64,
     },
-    /// This term and vote are durable now.
+    /// The hard state (term and vote) became durable.
     Hard {
-        /// The term.
+        /// The persisted term.
         term: u64,
-        /// The vote in it.
+        /// The member voted for in that term, if any.
         vote: Option<Text>,
     },
-    /// The node has another role.
+    /// The node changed its role.
     Role {
         /// `follower`, `pre-candidate`, `candidate`, `leader` or `learner`.
         role: &'static str,
-        /// The term.
+        /// The node's current term.
         term: u64,
-        /// The last entry of its log.
+        /// The last entry of the node's log.
         last: Place,
     },
-    /// An entry is in the node's log, not yet durable.
+    /// An entry was appended to the log but is not yet durable.
     Append {
-        /// Its index.
+        /// The entry's index.
         index: u64,
-        /// Its term.
+        /// The entry's term.
         term: u64,
-        /// Hash of its content.
+        /// Hash of the entry's content.
         digest: Hash64,
         /// `noop`, `command`, `config` or `session`.
         entry: &'static str,
-        /// Who asked for it.
+        /// The client that submitted the command.
         #[serde(flatten)]
         origin: Origin,
-        /// True for what a restarted node found in its log.
+        /// True if a restarted node recovered the entry from disk.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         replayed: bool,
     },
-    /// The entries from an index on are removed.
+    /// A suffix of the log was removed.
     Truncate {
-        /// The first that is removed.
+        /// Index of the first removed entry.
         from: u64,
         /// The node's term.
         term: u64,
     },
     /// The log is durable up to an index.
     Fsync {
-        /// The index.
+        /// The highest durable index.
         upto: u64,
-        /// The term of the entry there.
+        /// The term of the entry at `upto`.
         term_at: u64,
-        /// True for what a restarted node found in its log.
+        /// True if a restarted node recovered these entries from disk.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         replayed: bool,
     },
-    /// The commit index grew.
+    /// The commit index advanced.
     Commit {
-        /// The new one.
+        /// The new commit index.
         to: u64,
-        /// The term of the entry there.
+        /// The term of the entry at `to`.
         term_at: u64,
-        /// How the node knows: `count`, `leader`, `snapshot` or `start`.
+        /// The source of the new commit index: `count`, `leader`, `snapshot` or `start`.
         by: &'static str,
         /// The node's term.
         term: u64,
     },
     /// An entry was applied to the state machine.
     Apply {
-        /// Its index.
+        /// The entry's index.
         index: u64,
-        /// Its term.
+        /// The entry's term.
         term_at: u64,
-        /// Hash of its content.
+        /// Hash of the entry's content.
         digest: Hash64,
         /// Hash of the state machine afterwards.
         state_hash: Hash64,
-        /// Who asked for it; empty for what belongs to no session.
+        /// The client that submitted the command; empty outside sessions.
         #[serde(flatten)]
         origin: Origin,
-        /// For commands of a session: false if it was a duplicate or refused.
+        /// For a session command, false if it was a duplicate or was rejected.
         #[serde(skip_serializing_if = "Option::is_none")]
         effect: Option<bool>,
     },
     /// A snapshot was taken.
     SnapTake {
-        /// The last entry in it.
+        /// Index of the last entry that the snapshot covers.
         index: u64,
-        /// The term of that entry.
+        /// The term of the entry at `index`.
         term_at: u64,
-        /// Hash of the state machine in it.
+        /// Hash of the snapshot's state.
         state_hash: Hash64,
     },
     /// The state machine was replaced by a snapshot.
     SnapInstall {
-        /// The last entry in it.
+        /// Index of the last entry that the snapshot covers.
         index: u64,
-        /// The term of that entry.
+        /// The term of the entry at `index`.
         term_at: u64,
-        /// Hash of the state machine in it.
+        /// Hash of the snapshot's state.
         state_hash: Hash64,
-        /// Who sent it.
+        /// The member that sent the snapshot.
         from: Text,
     },
-    /// Another configuration is effective, or one is committed.
+    /// A configuration took effect or was committed.
     Config {
-        /// The index of its entry.
+        /// Index of the configuration's log entry.
         index: u64,
-        /// Who votes.
+        /// The voting members.
         voters: Vec<Text>,
-        /// During a joint configuration: who voted before.
+        /// The previous voters, in a joint configuration.
         voters_old: Option<Vec<Text>>,
-        /// Who only receives.
+        /// The non-voting members.
         learners: Vec<Text>,
         /// `appended`, `committed` or `truncated`.
         stage: &'static str,
     },
-    /// A client is about to be answered about an entry of this node's log.
+    /// The node is about to reply to a client whose command is in its log.
     Ack {
         /// The client's name.
         client: Option<Text>,
-        /// The client's number of the command.
+        /// The client's sequence number for the command.
         sequence: Option<u64>,
         /// The session, if the command belongs to one.
         #[serde(skip_serializing_if = "Option::is_none")]
         session: Option<u64>,
-        /// The index of the entry.
+        /// Index of the command's log entry.
         index: u64,
-        /// Its term.
+        /// The entry's term.
         term_at: u64,
-        /// Hash of its content.
+        /// Hash of the entry's content.
         digest: Hash64,
         /// `ok`, `failed` or `unknown`.
         outcome: &'static str,
-        /// The request's name.
+        /// The name of the request type.
         f: &'static str,
     },
     /// A read is about to be answered.
     Read {
         /// The client's name.
         client: Option<Text>,
-        /// The client's number of the read.
+        /// The client's sequence number for the read.
         sequence: Option<u64>,
-        /// The key.
+        /// The key read, or the first key of a read-only transaction.
         key: Text,
-        /// The read index: what the state must hold at least.
+        /// The read index: the lowest applied index at which the read may be served.
         index: u64,
-        /// What it holds.
+        /// The applied index at which the read is served.
         applied: u64,
         /// `read-index`, `lease` or `local`.
         basis: &'static str,
@@ -235,53 +234,53 @@ pub enum RaftEvent {
         /// The node's term.
         term: u64,
     },
-    /// A message leaves.
+    /// The node sends a message.
     Send {
-        /// The member it is for.
+        /// The receiving member.
         to: Text,
         /// `<member>/<incarnation>/<Lamport stamp of the frame>`, the same at both ends.
         id: Text,
-        /// What kind of message.
+        /// The message type.
         m: &'static str,
-        /// Its term.
+        /// The message's term.
         term: u64,
-        /// The entry before the ones it carries.
+        /// The entry that precedes the message's entries.
         #[serde(skip_serializing_if = "Option::is_none")]
         prev: Option<Place>,
-        /// The last entry it carries, acknowledges, or tells of.
+        /// The last entry that the message carries, acknowledges or reports.
         #[serde(skip_serializing_if = "Option::is_none")]
         last: Option<Place>,
-        /// The commit index it carries.
+        /// The commit index in the message.
         #[serde(skip_serializing_if = "Option::is_none")]
         commit: Option<u64>,
-        /// Whether it grants.
+        /// Whether the message is a positive response, such as a granted vote.
         #[serde(skip_serializing_if = "Option::is_none")]
         ok: Option<bool>,
     },
-    /// A message arrived.
+    /// The node received a message.
     Receive {
-        /// The member it is from.
+        /// The sending member.
         from: Text,
-        /// See [`RaftEvent::Send`].
+        /// The message ID; see [`RaftEvent::Send`].
         id: Text,
-        /// What kind of message.
+        /// The message type.
         m: &'static str,
-        /// Its term.
+        /// The message's term.
         term: u64,
     },
-    /// Once a second.
+    /// A summary of the node's state, emitted once per second.
     Health {
         /// The commit index.
         commit: u64,
-        /// What the state machine holds.
+        /// The applied index.
         applied: u64,
-        /// The term.
+        /// The node's current term.
         term: u64,
-        /// The role.
+        /// The node's current role.
         role: &'static str,
-        /// Messages sent so far in this life.
+        /// Number of messages sent in this incarnation.
         messages: u64,
-        /// Entries appended so far in this life.
+        /// Number of entries appended in this incarnation.
         appends: u64,
     },
 }

@@ -1,4 +1,4 @@
-//! The bytes of one batch.
+//! Encodes and decodes one batch of the write-ahead log.
 //!
 //! ```text
 //!  0  magic            8 bytes
@@ -10,26 +10,25 @@
 //! 28  checksum         u32    CRC32 of the header before this field and of the payload
 //! 32  payload: per record its length as u32 and its bytes
 //! ```
-//! All numbers most significant byte first. The magic holds bytes that no UTF-8 text holds, and
-//! records are JSON text: a client cannot send a value that looks like a batch and is mistaken for
-//! one when the log is searched.
+//! All numbers are big-endian. The magic contains bytes that never occur in UTF-8, and records are
+//! JSON, so recovery cannot mistake a client's value for a batch when it scans the log.
 
-/// Bytes before the payload.
+/// Length of the batch header.
 pub const HEADER_BYTES: usize = 32;
 
-/// The longest payload a reader believes, in bytes. The driver stops taking work long before (see
-/// `driver::journal`).
+/// Largest payload length that the reader accepts. The driver applies back-pressure long before
+/// this limit (see `driver::journal`).
 pub const PAYLOAD_BYTES_MAX: usize = 128 << 20;
 
-/// How every batch begins.
+/// The first bytes of every batch.
 pub(super) const MAGIC: [u8; 8] = [0xff, b'S', b'Q', b'W', b'A', b'L', 0xfe, 0x00];
 
 const FORMAT_VERSION: u16 = 1;
 
-/// Records on their way into the log, collected into one batch.
+/// Records collected for one group commit.
 #[derive(Clone, Debug)]
 pub struct Batch {
-    /// The header's place, then the payload.
+    /// Space for the header, followed by the payload.
     bytes: Vec<u8>,
     records: u32,
 }
@@ -41,7 +40,7 @@ impl Default for Batch {
 }
 
 impl Batch {
-    /// Adds a record.
+    /// Appends a record with a length prefix.
     pub fn push(&mut self, record: &[u8]) {
         let length = u32::try_from(record.len()).expect("a record is bounded by a frame");
         self.bytes.extend_from_slice(&length.to_be_bytes());
@@ -49,28 +48,28 @@ impl Batch {
         self.records += 1;
     }
 
-    /// How many records it holds.
+    /// Returns the number of records in the batch.
     pub fn records(&self) -> u32 {
         self.records
     }
 
-    /// True if it holds none.
+    /// Returns whether the batch has no records.
     pub fn is_empty(&self) -> bool {
         self.records == 0
     }
 
-    /// Bytes it will take in the file.
+    /// Returns the size of the batch on disk, including its header.
     pub fn byte_count(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Makes it ready for new records, keeping its memory.
+    /// Removes all records but keeps the allocation.
     pub fn clear(&mut self) {
         self.bytes.truncate(HEADER_BYTES);
         self.records = 0;
     }
 
-    /// Fills in the header; returns the bytes for the file.
+    /// Fills in the header and returns the bytes to write.
     pub fn seal(&mut self, sequence: u64) -> &[u8] {
         let payload_length = u32::try_from(self.bytes.len() - HEADER_BYTES)
             .expect("a batch is bounded by the driver");
@@ -87,7 +86,7 @@ impl Batch {
     }
 }
 
-/// A header that looks right; its checksum was not yet compared.
+/// A parsed batch header whose checksum is not yet verified.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Header {
     pub(super) payload_length: usize,
@@ -97,7 +96,7 @@ pub(super) struct Header {
 }
 
 impl Header {
-    /// Reads a header; `None` if these bytes are none of this format.
+    /// Parses a header. Returns `None` if the magic, the version or a length is invalid.
     pub(super) fn parse(bytes: &[u8; HEADER_BYTES]) -> Option<Header> {
         let u16_at = |place: usize| u16::from_be_bytes([bytes[place], bytes[place + 1]]);
         let u32_at = |place: usize| {
@@ -112,13 +111,13 @@ impl Header {
         (is_ours && payload_length <= PAYLOAD_BYTES_MAX).then_some(header)
     }
 
-    /// Whether the payload is the one this header was written with.
+    /// Returns whether the stored checksum matches the header bytes and the payload.
     pub(super) fn matches(&self, header: &[u8; HEADER_BYTES], payload: &[u8]) -> bool {
         self.checksum == checksum(&header[..28], payload)
     }
 }
 
-/// The records of a payload; `None` if their lengths do not add up to it.
+/// Splits a payload into `count` records. Returns `None` if the lengths or the count do not match.
 pub(super) fn records(payload: &[u8], count: u32) -> Option<Vec<&[u8]>> {
     let mut found = Vec::new();
     let mut rest = payload;

@@ -1,4 +1,5 @@
-//! Reading a log after a crash: what is whole is loaded, a torn end is cut, damage is refused.
+//! Recovers a log after a crash: loads intact batches, truncates a torn tail and rejects any other
+//! corruption.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,42 +9,42 @@ use thiserror::Error;
 use super::batch::{self, HEADER_BYTES, Header, MAGIC};
 use super::storage::Storage;
 
-/// Why a log cannot be used.
+/// An error that prevents recovery of the log.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum WalError {
-    /// The disk refused.
+    /// Reading, syncing or truncating the log failed.
     #[error("the log {path} cannot be read or truncated", path = .path.display())]
     Io {
-        /// The file.
+        /// Path of the log.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// Data that somebody may rely on is broken.
+    /// Data that may have been acknowledged is corrupt.
     #[error("the log {path} is damaged at byte {offset}: {what}; refusing to start", path = .path.display())]
     Damaged {
-        /// The file.
+        /// Path of the log.
         path: PathBuf,
-        /// Where the damaged batch begins.
+        /// Byte offset of the corrupt batch.
         offset: u64,
-        /// What is wrong with it.
+        /// A description of the corruption.
         what: String,
     },
 }
 
-/// What was found in a log.
+/// Statistics from the recovery of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Recovered {
-    /// Whole batches; also the sequence of the last.
+    /// Number of intact batches, which is also the last batch's sequence number.
     pub batches: u64,
-    /// Records in them.
+    /// Number of records in the intact batches.
     pub records: u64,
-    /// Bytes of a torn last batch that were cut off.
+    /// Number of bytes truncated from a torn last batch.
     pub bytes_cut: u64,
 }
 
-/// See [`super::Wal::recover`].
+/// Implements [`super::Wal::recover`].
 pub(super) fn recover(
     storage: &mut dyn Storage,
     path: &Path,
@@ -53,9 +54,9 @@ pub(super) fn recover(
     let damaged = |offset, what: String| WalError::Damaged { path: path.to_owned(), offset, what };
     let length = storage.length().map_err(io_error)?;
     if length > 0 {
-        // A process that was killed between its write and its fsync leaves whole batches that are
-        // only cached. They are loaded, and what is loaded is shown; so they must be durable first.
-        // After a failed fsync the cache may even hold what the disk never will.
+        // A process killed between write and fsync leaves intact batches that are only in the page
+        // cache. Loaded data is served, so it must be made durable first. After a failed fsync, the
+        // cache may even hold data that never reaches the disk.
         storage.settle().map_err(io_error)?;
     }
     let mut recovered = Recovered::default();
@@ -105,8 +106,8 @@ pub(super) fn recover(
     Ok(recovered)
 }
 
-/// Reads the batch at `offset` into `payload`; `None` if there is no whole one. Allocates at most
-/// what the file still holds.
+/// Reads the batch at `offset` into `payload`. Returns `None` if it is incomplete or corrupt. Never
+/// allocates more than the rest of the file.
 fn read_batch(
     storage: &dyn Storage,
     offset: u64,
@@ -130,7 +131,7 @@ fn read_batch(
     Ok(is_whole.then_some(header))
 }
 
-/// Searches behind a broken batch for a whole one that was written later: (place, sequence).
+/// Scans past a corrupt batch for an intact later one, and returns its offset and sequence number.
 fn find_later_batch(
     storage: &dyn Storage,
     from: u64,
@@ -156,8 +157,8 @@ fn find_later_batch(
         if count < WINDOW {
             break;
         }
-        // The next window overlaps by one byte less than a magic, so that one on the border is
-        // found, once.
+        // Windows overlap by one byte less than the magic, so a magic on the boundary is found
+        // exactly once.
         start += (WINDOW - (MAGIC.len() - 1)) as u64;
     }
     Ok(None)

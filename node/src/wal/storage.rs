@@ -1,4 +1,5 @@
-//! What the log needs of a file; tests put a disk that fails or tears in its place.
+//! Abstracts the file under the write-ahead log, so that tests can substitute a disk that fails or
+//! tears writes.
 
 use std::ffi::OsStr;
 use std::fs::{File, OpenOptions};
@@ -9,54 +10,55 @@ use std::path::{Path, PathBuf};
 use crate::bugs::{Bug, Planted};
 use crate::disk;
 
-/// An append-only file that can be read, cut and made durable.
+/// An append-only file that can be read, truncated and synced.
 pub trait Storage: Send {
-    /// Its length, in bytes.
+    /// Returns the file's length in bytes.
     ///
     /// # Errors
-    /// What the system said.
+    /// Returns the I/O error.
     fn length(&self) -> io::Result<u64>;
 
-    /// Makes durable what an earlier process wrote, and forgets what is only cached, so that reads
-    /// show what is on the disk.
+    /// Syncs data written by an earlier process and drops the page cache, so that reads reflect the
+    /// disk.
     ///
     /// # Errors
-    /// What the system said.
+    /// Returns the I/O error.
     fn settle(&mut self) -> io::Result<()>;
 
-    /// Reads from `offset` until `into` is full or the file ends; returns how many bytes were read.
+    /// Reads from `offset` until `into` is full or the file ends, and returns the number of bytes
+    /// read.
     ///
     /// # Errors
-    /// What the system said.
+    /// Returns the I/O error.
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize>;
 
-    /// Writes all bytes at the end.
+    /// Appends all of `bytes` to the file.
     ///
     /// # Errors
-    /// What the system said; a part may have been written.
+    /// Returns the I/O error. Some of the bytes may have been written.
     fn append(&mut self, bytes: &[u8]) -> io::Result<()>;
 
-    /// Makes everything written durable, the length included.
+    /// Makes all written data and the file's length durable.
     ///
     /// # Errors
-    /// What the system said; nobody knows then what is durable.
+    /// Returns the I/O error, after which it is unknown which data is durable.
     fn sync(&mut self) -> io::Result<()>;
 
-    /// Cuts the file to `length` bytes and makes that durable.
+    /// Truncates the file to `length` bytes, durably.
     ///
     /// # Errors
-    /// What the system said.
+    /// Returns the I/O error.
     fn cut(&mut self, length: u64) -> io::Result<()>;
 
-    /// Replaces the whole content, durably: after a crash at any moment there is the old one or the
-    /// new.
+    /// Replaces the file's content atomically and durably: a crash leaves either the old or the new
+    /// content.
     ///
     /// # Errors
-    /// What the system said; nobody knows then which one is there.
+    /// Returns the I/O error, after which the file may have either content.
     fn replace(&mut self, content: &[u8]) -> io::Result<()>;
 }
 
-/// A real file.
+/// Log storage backed by a real file.
 #[derive(Debug)]
 pub struct FileStorage {
     path: PathBuf,
@@ -65,10 +67,10 @@ pub struct FileStorage {
 }
 
 impl FileStorage {
-    /// Opens the file; a new one is created and its name made durable.
+    /// Opens the file. A missing file is created, and its directory entry is synced.
     ///
     /// # Errors
-    /// What the system said.
+    /// Returns the I/O error.
     pub fn open(path: &Path) -> io::Result<FileStorage> {
         let is_new = !path.try_exists()?;
         let file = OpenOptions::new().read(true).append(true).create(true).open(path)?;
@@ -81,7 +83,7 @@ impl FileStorage {
         Ok(FileStorage { path: path.to_owned(), file, planted: Planted::default() })
     }
 
-    /// The same with a planted bug switched on.
+    /// Enables the given planted bugs for this file.
     #[must_use]
     pub fn with(self, planted: Planted) -> FileStorage {
         FileStorage { planted, ..self }
@@ -95,7 +97,7 @@ impl Storage for FileStorage {
 
     fn settle(&mut self) -> io::Result<()> {
         self.file.sync_all()?;
-        // Advice: where it is not taken, reads come from the cache, as they would without it.
+        // This is only advice: if the kernel ignores it, reads still come from the page cache.
         let _ = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed);
         Ok(())
     }
@@ -121,7 +123,7 @@ impl Storage for FileStorage {
         if self.planted.has(Bug::R37) || self.planted.has(Bug::Q21) {
             return Ok(());
         }
-        // fdatasync: it also syncs the length, without which the data could not be read back
+        // fdatasync is enough: it also syncs the length, which is needed to read the data
         // (fdatasync(2)).
         match self.file.sync_data() {
             Err(_) if self.planted.has(Bug::R38) => self.file.sync_data(),
@@ -145,7 +147,7 @@ impl Storage for FileStorage {
         } else {
             disk::replace_file(directory, name, content)?;
         }
-        // Only now: what is appended from here on belongs behind the new content.
+        // Reopen after the rename, so that later appends go to the new file.
         self.file = OpenOptions::new().read(true).append(true).open(&self.path)?;
         Ok(())
     }

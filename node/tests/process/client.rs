@@ -1,5 +1,5 @@
-//! A client that knows the protocol only from PROTOCOL.md: it uses nothing of the crate, so a
-//! mistake on both ends would show.
+//! Implements a test client from PROTOCOL.md alone. It uses no code of the crate, so it exposes
+//! mistakes that a shared implementation would hide.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -25,7 +25,7 @@ impl Client {
         self.socket.write_all(bytes).unwrap();
     }
 
-    /// Sends a text with its length in front.
+    /// Sends `text` as one length-prefixed frame.
     pub(crate) fn send_text(&mut self, text: &str) {
         let length = u32::try_from(text.len()).unwrap();
         self.send_bytes(&[&length.to_be_bytes(), text.as_bytes()].concat());
@@ -35,7 +35,7 @@ impl Client {
         self.socket.shutdown(Shutdown::Write).unwrap();
     }
 
-    /// The next reply as it is on the wire, without the length.
+    /// Reads the next frame and returns its payload.
     pub(crate) fn receive_text(&mut self) -> io::Result<String> {
         let mut length = [0; 4];
         self.socket.read_exact(&mut length)?;
@@ -44,7 +44,7 @@ impl Client {
         Ok(String::from_utf8(payload).unwrap())
     }
 
-    /// Whether the node closed the connection, with nothing more to say.
+    /// Returns whether the node closed the connection without sending more data.
     pub(crate) fn is_closed(&mut self) -> bool {
         matches!(self.socket.read(&mut [0; 1]), Ok(0) | Err(_))
     }
@@ -53,7 +53,7 @@ impl Client {
         self.ask_with(json!({}), body)
     }
 
-    /// Asks with more in the header.
+    /// Sends a request with extra header fields and returns the body of the reply.
     pub(crate) fn ask_with(&mut self, mut header: Value, body: &Value) -> io::Result<Value> {
         self.requests += 1;
         header["id"] = self.requests.into();

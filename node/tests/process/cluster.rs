@@ -1,4 +1,4 @@
-//! Real node processes on loopback, ended with the test.
+//! Runs real node processes on loopback and kills them when the test ends.
 
 use std::fs;
 use std::io::Read;
@@ -13,18 +13,18 @@ use tempfile::TempDir;
 
 use crate::client::Client;
 
-/// How long a test waits for what must happen. Generous, because the machine may be busy; reached
-/// only when something is wrong.
+/// Time limit for an expected event. It is generous because the machine may be busy, and only a
+/// failing test reaches it.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 
-/// The address that nodes listen on: one of this test process alone. Connections start from
-/// 127.0.0.1, so none of them can take the port that a node is about to listen on.
+/// Returns a loopback address unique to this test process. Outgoing connections use 127.0.0.1, so
+/// they cannot take a port that a node is about to listen on.
 pub(crate) fn host() -> Ipv4Addr {
     let [.., high, low] = std::process::id().to_be_bytes();
     Ipv4Addr::new(127, 78, high, low)
 }
 
-/// Waits until `look` finds something.
+/// Calls `poll` until it returns a value. Panics after the timeout.
 pub(crate) fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let started = Instant::now();
     loop {
@@ -36,7 +36,7 @@ pub(crate) fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> 
     }
 }
 
-/// Nodes n1, n2, … of one cluster.
+/// A cluster of node processes named n1, n2, …
 pub(crate) struct Cluster {
     folder: TempDir,
     store: &'static str,
@@ -46,14 +46,14 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Chooses free ports; starts nothing.
+    /// Creates a quorum cluster on free ports without starting any node.
     pub(crate) fn new(count: usize, options: &[&str]) -> Cluster {
         Cluster::of_store("quorum", count, options)
     }
 
-    /// The same for any store.
+    /// Creates a cluster of the given store on free ports without starting any node.
     pub(crate) fn of_store(store: &'static str, count: usize, options: &[&str]) -> Cluster {
-        // All are bound at once, so that no port is chosen twice.
+        // Hold all listeners at once, so that no port is chosen twice.
         let listeners: Vec<_> =
             (0..count).map(|_| TcpListener::bind((host(), 0)).unwrap()).collect();
         let ports =
@@ -68,7 +68,7 @@ impl Cluster {
         }
     }
 
-    /// Starts all nodes and waits until each has a link to every other.
+    /// Starts a quorum cluster and waits until all nodes are connected to each other.
     pub(crate) fn started(count: usize, options: &[&str]) -> Cluster {
         let mut cluster = Cluster::new(count, options);
         (0..count).for_each(|node| cluster.start(node));
@@ -114,13 +114,13 @@ impl Cluster {
         self.start_with(node, &[]);
     }
 
-    /// Starts a node with more options.
+    /// Starts a node with extra command-line options.
     pub(crate) fn start_with(&mut self, node: usize, options: &[&str]) {
         let child = self.command(node).args(options).stderr(Stdio::null()).spawn().unwrap();
         self.nodes[node] = Some(child);
     }
 
-    /// Starts a node that is expected to end by itself: its exit code and its last line.
+    /// Runs a node that is expected to exit, and returns its exit code and last line of stderr.
     pub(crate) fn start_and_end(&self, node: usize) -> (i32, String) {
         let mut child = self.command(node).spawn().unwrap();
         let status = end_of(&mut child);
@@ -129,17 +129,17 @@ impl Cluster {
         (status.code().unwrap(), errors.lines().last().unwrap_or_default().to_owned())
     }
 
-    /// A new connection, once the node takes one.
+    /// Connects to a node, retrying until it accepts.
     pub(crate) fn client(&self, node: usize) -> Client {
         eventually("a connection", || Client::connect(self.ports[node]).ok())
     }
 
-    /// A new connection, if the node takes one now.
+    /// Connects to a node with a single attempt.
     pub(crate) fn try_client(&self, node: usize) -> Option<Client> {
         Client::connect(self.ports[node]).ok()
     }
 
-    /// Waits until the node has a link to every other.
+    /// Waits until the node is ready and connected to all its peers.
     pub(crate) fn wait_linked(&self, node: usize) {
         let expected = self.ports.len() - 1;
         eventually("all links", || {
@@ -148,7 +148,7 @@ impl Cluster {
         });
     }
 
-    /// SIGKILL, and wait.
+    /// Sends SIGKILL to a node and reaps it.
     pub(crate) fn kill(&mut self, node: usize) {
         let mut child = self.nodes[node].take().unwrap();
         child.kill().unwrap();
@@ -160,7 +160,6 @@ impl Cluster {
         kill_process(pid, signal).unwrap();
     }
 
-    /// Waits for the end of a node.
     pub(crate) fn end(&mut self, node: usize) -> ExitStatus {
         end_of(&mut self.nodes[node].take().unwrap())
     }
@@ -169,7 +168,7 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         for child in self.nodes.iter_mut().flatten() {
-            // It may have ended already.
+            // The process may have exited already.
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -183,7 +182,7 @@ fn end_of(child: &mut Child) -> ExitStatus {
             return status;
         }
         if started.elapsed() > PATIENCE {
-            // A failed test leaves no process behind.
+            // Kill the process, so that a failed test does not leak it.
             child.kill().unwrap();
             child.wait().unwrap();
             panic!("the node did not end in {PATIENCE:?}");

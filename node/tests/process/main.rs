@@ -1,5 +1,5 @@
-//! The real program: processes on loopback that are killed, paused, fed garbage and started on
-//! broken data.
+//! Tests the real node binary: processes on loopback are killed, paused, sent garbage and started
+//! on corrupt data.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
@@ -164,11 +164,11 @@ fn without_a_majority_operations_fail_definitely_and_come_back_soon_after_it_ret
 
 #[test]
 fn the_trace_is_in_the_file_before_the_reply_is_out() {
-    // A busy disk may take longer than operations usually do.
+    // Use a long timeout, because a busy disk can be slow.
     let cluster = Cluster::started(3, &["--op-timeout-ms", "20000"]);
     let mut client = cluster.client(0);
-    // What a replica missed is sent to it by an operation of the node's own, as on a busy machine.
-    // So nobody can tell the numbers of those of clients.
+    // Force a hinted handoff, as may happen on a busy machine. It consumes an operation number, so
+    // the test cannot predict the numbers of client operations.
     cluster.signal(2, Signal::STOP);
     client.put("k", "missed by n3");
     for kind in ["hint_store", "hint_send"] {
@@ -253,8 +253,8 @@ fn a_disk_that_fails_ends_the_node_with_one_line() {
     symlink("/dev/full", cluster.data(0).join("wal")).unwrap();
     let put = std::thread::scope(|scope| {
         let node = scope.spawn(|| cluster.start_and_end(0));
-        // Until it answers, a connection may reach nobody: another test's child holds the port's
-        // old listener between its fork and exec.
+        // Wait for a real response: another test's child process may hold the port's old listener
+        // between fork and exec, and accept the connection.
         cluster.wait_linked(0);
         let mut client = cluster.client(0);
         client.send_text(r#"{"v":1,"header":{"id":1},"body":{"put":{"key":"k","value":"lost"}}}"#);
@@ -298,7 +298,7 @@ fn nodes_that_would_place_keys_differently_refuse_each_other() {
         other.args(["--vnodes", "7"]).stderr(std::process::Stdio::null()).spawn().unwrap();
     let mut client = cluster.client(1);
     assert_eq!(client.status().unwrap()["ready"], true);
-    // A link that was refused was at least tried: the other side's greeting has moved this node's
+    // Check that links were attempted: each greeting from the peer advances this node's Lamport
     // clock.
     let before = cluster.client(0).status().unwrap()["lamport"].as_u64().unwrap();
     eventually("some greetings", || {

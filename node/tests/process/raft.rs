@@ -1,4 +1,5 @@
-//! The Raft store as real processes: elected, killed, torn, wiped, replaced.
+//! Tests the Raft store with real processes: elections, kills, torn logs and member replacement
+//! after data loss.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
@@ -20,7 +21,7 @@ fn status(cluster: &Cluster, node: usize) -> Option<Value> {
     cluster.try_client(node)?.status().ok()
 }
 
-/// The node that leads among these, once one does and they all know it.
+/// Waits until all of `nodes` agree on a leader among them, and returns it.
 fn leader(cluster: &Cluster, nodes: &[usize]) -> usize {
     eventually("an election", || {
         let all: Vec<Value> =
@@ -31,7 +32,7 @@ fn leader(cluster: &Cluster, nodes: &[usize]) -> usize {
     })
 }
 
-/// Asks whoever leads, again and again until it goes well: in a session, so that it takes effect
+/// Retries a request at the current leader until it succeeds. The session makes it take effect
 /// once.
 fn in_session(
     cluster: &Cluster,
@@ -116,7 +117,7 @@ fn all_killed_at_once_and_torn_tails_lose_nothing() {
     }
     all.iter().for_each(|node| cluster.kill(*node));
     for node in all {
-        // A batch whose header was written, and nothing behind it.
+        // Append the start of a batch header to simulate a torn write.
         let log = OpenOptions::new().write(true).open(cluster.data(node).join("wal")).unwrap();
         let length = log.metadata().unwrap().len();
         log.write_all_at(b"\xffSQWAL\xfe\x00\x00\x01\x00\x20\x00\x00\xff\xff", length).unwrap();

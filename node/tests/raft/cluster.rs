@@ -1,4 +1,5 @@
-//! Cores with disks, without a network and without time: what scripts and bounds have in common.
+//! Provides Raft cores with in-memory disks, but no network or clock, for the script and limit
+//! tests.
 
 use std::collections::BTreeMap;
 
@@ -8,14 +9,14 @@ use squall_node::raft::{RaftConfig, RaftCore, RaftMessage};
 
 pub(crate) const MS: u64 = 1_000_000;
 
-/// What a node hands to its disk.
+/// A write that a node has submitted to its disk.
 #[derive(Clone, Debug)]
 enum Write {
     Record(Vec<u8>),
     Replacement(Vec<Vec<u8>>),
 }
 
-/// A node: its core while it runs, and what survives.
+/// A test node: its core while it runs, and the disk contents that survive a crash.
 pub(crate) struct Node {
     pub(crate) core: Option<RaftCore>,
     pub(crate) config: RaftConfig,
@@ -47,7 +48,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Nodes that do not run yet.
+    /// Creates a cluster with all nodes down.
     pub(crate) fn new(
         configs: impl Iterator<Item = RaftConfig>,
         book: &Members,
@@ -80,7 +81,7 @@ impl Cluster {
         self.nodes[&at].core.as_ref()
     }
 
-    /// Steps a node; what goes to the disk is kept, the rest comes back in order.
+    /// Steps a node. Queues its disk writes and returns the other effects in order.
     pub(crate) fn step(
         &mut self,
         at: NodeIndex,
@@ -103,7 +104,7 @@ impl Cluster {
         rest
     }
 
-    /// The first `count` unsynced writes become durable; the number to report.
+    /// Makes the first `count` unsynced writes durable and returns the total for `Event::Durable`.
     pub(crate) fn sync(&mut self, at: NodeIndex, count: usize) -> u64 {
         let node = self.node_mut(at);
         node.write(count);
@@ -111,8 +112,7 @@ impl Cluster {
         node.reported
     }
 
-    /// The node dies; of what was not synced, the first `kept` writes were on the disk
-    /// nevertheless.
+    /// Crashes a node. Only the first `kept` of its unsynced writes survive.
     pub(crate) fn crash(&mut self, at: NodeIndex, kept: usize) {
         let node = self.node_mut(at);
         node.core = None;
@@ -120,7 +120,7 @@ impl Cluster {
         node.unsynced.clear();
     }
 
-    /// A new life on what the disk holds.
+    /// Starts a new incarnation of a node from its disk.
     pub(crate) fn start(&mut self, at: NodeIndex, now: Now) -> Vec<Effect<RaftMessage>> {
         let seed = self.seed;
         let node = self.node_mut(at);

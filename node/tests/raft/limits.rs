@@ -1,4 +1,5 @@
-//! Bounds: a leader that cannot keep up refuses, definitely and at once, instead of growing.
+//! Tests back-pressure: an overloaded leader rejects commands immediately and definitely instead of
+//! queueing without bound.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,7 @@ use crate::cluster::{Cluster, MS};
 
 const ALONE: NodeIndex = NodeIndex(0);
 
-/// A node alone in its cluster that leads, and whose disk is slow from now on.
+/// Returns a single-node cluster whose node is leader. Its disk syncs only on request.
 fn leader() -> Cluster {
     let book = Members::new(["n1"]).unwrap();
     let config = RaftConfig {

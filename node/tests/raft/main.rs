@@ -1,5 +1,6 @@
-//! The Raft core in whole clusters, by scripts whose full output is expected (`scripts/*.txt`, after
-//! etcd-io/raft's `testdata`). Storms of chance are simulated where the judge is: `harness/src/sim`.
+//! Tests clusters of Raft cores with scripts that include their expected output (`scripts/*.txt`,
+//! modelled on etcd-io/raft's `testdata`). Randomised fault testing needs the checker and is in
+//! `harness/src/sim`.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
@@ -10,8 +11,8 @@ mod script;
 use std::fs;
 use std::path::Path;
 
-/// Runs every script; with `REGENERATE_SCRIPTS=1` in the environment the expected output is written
-/// anew instead of compared.
+/// Runs every script. With `REGENERATE_SCRIPTS=1`, rewrites the expected output instead of
+/// comparing.
 #[test]
 fn every_script_gives_the_expected_output() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/raft/scripts");

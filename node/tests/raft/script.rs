@@ -1,20 +1,20 @@
-//! Scripts: commands and the output that is expected of them, in one text file.
+//! Runs test scripts, which hold commands and their expected output in one text file.
 //!
-//! A block is comment lines, command lines, a line `----`, the output, and an empty line. Commands:
+//! A block consists of comment lines, command lines, a `----` line, the output and an empty line.
 //!
-//! | command | does |
+//! | Command | Effect |
 //! |---|---|
-//! | `cluster n1 n2 … [join=n4,…] [snapshot=N] [reads=…] [sessions=N] [seed=N]` | names the nodes; election timeout 100 ms, heartbeat 10 ms |
-//! | `log n1 terms=1,1,4 term=4 [vote=n2]` | what a node's disk holds before it starts |
-//! | `start n1 …`, `crash n1 [kept=N]`, `wipe n1 [member=ID]` | lives; `*` is everybody; a wiped node starts with `--join` |
-//! | `elapse n1 … MS` | lets time pass, there alone |
-//! | `deliver [n1>n2 …] [max=N]` | delivers what is on its way, and what follows from it; only on these links, only so many |
-//! | `cut n1>n2 …`, `heal`, `drop n1>n2 …` | a link that loses everything; links as at first; what is on its way now |
-//! | `skew n1 MS` | a wall clock that is set off |
-//! | `hold n1`, `sync n1 [N]` | a disk that makes nothing durable; N writes of it, or all and it goes on by itself |
-//! | `ask n1 get\|put\|cas\|append\|delete\|transaction\|session\|change\|transfer … [client= seq= session= deadline=]` | a request; the text `x*9` is nine x |
-//! | `quiet`, `loud` | prints decisions only, or everything; heartbeats are never printed |
-//! | `show` | role, term, leader, commit and the terms of the log, per node |
+//! | `cluster n1 n2 … [join=n4,…] [snapshot=N] [reads=…] [sessions=N] [seed=N]` | Defines the nodes; election timeout 100 ms, heartbeat 10 ms |
+//! | `log n1 terms=1,1,4 term=4 [vote=n2]` | Sets a node's disk contents before it starts |
+//! | `start n1 …`, `crash n1 [kept=N]`, `wipe n1 [member=ID]` | Starts, crashes or wipes nodes; `*` means all; with a new ID a wiped node starts with `--join` |
+//! | `elapse n1 … MS` | Advances the clocks of these nodes only |
+//! | `deliver [n1>n2 …] [max=N]` | Delivers in-flight messages and those they cause, optionally limited by link or count |
+//! | `cut n1>n2 …`, `heal`, `drop n1>n2 …` | Cuts links; restores all links; drops the messages in flight |
+//! | `skew n1 MS` | Offsets a node's wall clock |
+//! | `hold n1`, `sync n1 [N]` | Stalls a disk; syncs N writes, or all writes and ends the stall |
+//! | `ask n1 get\|put\|cas\|append\|delete\|transaction\|session\|change\|transfer … [client= seq= session= deadline=]` | Sends a client request; `x*9` expands to nine `x` |
+//! | `quiet`, `loud` | Prints only decisions, or all events; heartbeats are never printed |
+//! | `show` | Prints each node's role, term, leader, commit index and log terms |
 
 mod ask;
 mod print;
@@ -30,10 +30,10 @@ use squall_node::trace::TraceEvent;
 
 use crate::cluster::{Cluster, MS};
 
-/// Deliveries after which a script is not going to end.
+/// Number of deliveries after which a `deliver` command is assumed to loop forever.
 const DELIVERIES_MAX: u64 = 10_000;
 
-/// Runs a script; returns it with the output that it really gives.
+/// Runs a script and returns its text with the actual output in place of the expected output.
 pub(crate) fn run(script: &str) -> String {
     let mut world = None;
     let mut output = String::new();
@@ -67,7 +67,7 @@ fn command(world: &mut Option<World>, line: &str) -> String {
     std::mem::take(&mut world.output)
 }
 
-/// A command line: its name, plain words, and `name=value`.
+/// A parsed script line: the command name, positional arguments and `name=value` arguments.
 struct Words<'a> {
     name: &'a str,
     plain: Vec<&'a str>,

@@ -1,4 +1,4 @@
-//! The workloads of transactions: what each client asks for, and how everything is read at the end.
+//! Defines the transactional workloads and their final reads.
 
 mod stream;
 #[cfg(test)]
@@ -15,7 +15,7 @@ use crate::rotation::{Group, Lasting};
 use crate::transaction::{Micro, Transaction};
 use crate::workload::{LASTING_KEYS_MAX, WorkloadInfo};
 
-/// The workloads of transactions, in the order of [`TransactionKind`].
+/// Descriptions of the transactional workloads, in the order of [`TransactionKind`].
 pub const TRANSACTION_WORKLOADS: &[WorkloadInfo] = &[
     WorkloadInfo {
         name: "list-append",
@@ -59,41 +59,41 @@ pub const TRANSACTION_WORKLOADS: &[WorkloadInfo] = &[
     },
 ];
 
-/// Accounts of a bank. With more, two transfers rarely meet.
+/// Number of bank accounts. With more, transfers rarely conflict.
 const ACCOUNTS: u32 = 8;
 
-/// What each account holds at first.
 const OPENING: i64 = 100;
 
-/// Locks that are acquired at the end: more than there are nodes, so that each has a free one to give.
+/// Number of locks acquired at the end of a run: more than there are nodes, so each node has a free
+/// one.
 const FINAL_LOCKS: u32 = 100;
 
-/// Keys that one final transaction reads.
+/// Number of keys that one final transaction reads.
 const FINAL_KEYS_AT_ONCE: usize = 4;
 
-/// Which transactions clients ask for.
+/// The type of a transactional workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum TransactionKind {
-    /// Reads of lists, and appends.
+    /// Reads of lists and appends to them.
     ListAppend,
     /// Reads and writes of registers.
     RwRegister,
     /// Transfers, and reads of all balances.
     Bank,
-    /// Single writes, and reads of groups.
+    /// Single-key writes and reads of groups of keys.
     LongFork,
-    /// Reads of two keys, and a write of one.
+    /// Transactions that read two keys and write one of them.
     WriteSkew,
-    /// Elements that go into queues and come out.
+    /// Enqueues and dequeues of unique elements.
     Queue,
-    /// Locks that are held by one client at a time.
+    /// Acquisitions and releases of exclusive locks.
     Lock,
 }
 
 impl TransactionKind {
-    /// All of them.
+    /// All kinds, in declaration order.
     pub const ALL: &[TransactionKind] = &[
         TransactionKind::ListAppend,
         TransactionKind::RwRegister,
@@ -104,34 +104,34 @@ impl TransactionKind {
         TransactionKind::Lock,
     ];
 
-    /// The name on the command line and in the history's header.
+    /// Returns the name used on the command line and in the history's header.
     pub fn name(self) -> &'static str {
         TRANSACTION_WORKLOADS[self as usize].name
     }
 
-    /// The kind with this name.
+    /// Returns the kind with this name, if there is one.
     pub fn named(name: &str) -> Option<TransactionKind> {
         TransactionKind::ALL.iter().copied().find(|kind| kind.name() == name)
     }
 
-    /// Whether these are no transactions, but single operations on queues or locks.
+    /// Returns whether the workload issues single queue or lock operations instead of transactions.
     pub fn is_alone(self) -> bool {
         matches!(self, TransactionKind::Queue | TransactionKind::Lock)
     }
 
-    /// What all accounts hold together, if there are any.
+    /// Returns the constant sum of all balances, or `None` unless this is the bank workload.
     pub fn total(self) -> Option<i64> {
         (self == TransactionKind::Bank).then_some(OPENING * i64::from(ACCOUNTS))
     }
 
-    /// How many times as long as an ordinary key a lasting one lives. A list is read whole each
-    /// time, so it must stay small.
+    /// Returns a long-lived key's lifetime as a multiple of an ordinary key's. Lists are read in
+    /// full, so they must stay short.
     fn lasting_lives(self) -> u64 {
         if self == TransactionKind::ListAppend { 5 } else { 20 }
     }
 }
 
-/// A workload of transactions with its options.
+/// A transactional workload with its options.
 ///
 /// ```
 /// use squall_workloads::{Options, TransactionKind, Transactions};
@@ -149,10 +149,10 @@ pub struct Transactions {
 }
 
 impl Transactions {
-    /// The workload.
+    /// Creates the workload after validating its options.
     ///
     /// # Errors
-    /// As [`Options::validate`]; or if an option does not fit transactions.
+    /// Fails like [`Options::validate`], or if an option does not apply to transactions.
     pub fn new(kind: TransactionKind, options: Options) -> Result<Transactions, String> {
         match kind {
             TransactionKind::Queue | TransactionKind::Lock => options.validate()?,
@@ -195,12 +195,12 @@ impl Transactions {
         }
     }
 
-    /// The same workload with keys that stay for a whole storm, as
-    /// [`Workload::with_lasting_keys`](crate::Workload::with_lasting_keys). Accounts always stay,
-    /// and the groups of `long-fork` never do.
+    /// Adds keys that stay for a whole fault phase, like
+    /// [`Workload::with_lasting_keys`](crate::Workload::with_lasting_keys). Bank accounts are never
+    /// rotated, and `long-fork` keys always are.
     ///
     /// # Errors
-    /// If there are more than 100.
+    /// Fails if `keys` exceeds 100.
     pub fn with_lasting_keys(self, keys: u32) -> Result<Transactions, String> {
         if keys > LASTING_KEYS_MAX {
             return Err(format!(
@@ -211,23 +211,23 @@ impl Transactions {
         Ok(Transactions { lasting: Lasting { keys, lives: self.kind.lasting_lives() }, ..self })
     }
 
-    /// Which transactions these are.
+    /// Returns the type of this workload.
     pub fn kind(&self) -> TransactionKind {
         self.kind
     }
 
-    /// The stream of transactions of one client, which is a number below `clients`.
+    /// Returns the transaction generator for `client`, which must be less than `clients`.
     pub fn stream(&self, client: u32) -> TransactionStream {
         TransactionStream::new(self, client)
     }
 
-    /// The transaction that `client` asks for at `count`, whatever it did before.
+    /// Returns the transaction of `client` at `count`, which does not depend on earlier ones.
     pub fn transaction(&self, client: u32, count: u64) -> Transaction {
         self.stream(client).transaction(count)
     }
 
-    /// The transactions that read everything once more, given the keys that may have been written.
-    /// A few keys at a time, so that each is read soon even where a node answers slowly.
+    /// Returns the final reads, given the keys that may have been written. Each transaction reads
+    /// only a few keys, so that it completes quickly even on a slow node.
     pub fn final_reads(&self, written: &BTreeSet<Arc<str>>) -> Vec<Transaction> {
         match self.kind {
             TransactionKind::Bank => vec![balances()],
@@ -278,18 +278,18 @@ fn balances() -> Transaction {
     Transaction::balances((0..ACCOUNTS).map(account), OPENING)
 }
 
-/// The key that `client` writes in this generation of its group.
+/// Returns the `long-fork` key that `client` writes in `generation`.
 fn fork_key(client: u32, generation: u64) -> Arc<str> {
     format!("f{generation}-{client}").into()
 }
 
-/// The client and the generation of such a key.
+/// Parses a `long-fork` key into its client and generation.
 fn fork_of(key: &str) -> Option<(u32, u64)> {
     let (generation, client) = key.strip_prefix('f')?.split_once('-')?;
     Some((client.parse().ok()?, generation.parse().ok()?))
 }
 
-/// Reads what all clients of a group write in this generation.
+/// Returns a transaction that reads the `long-fork` keys of a whole group in `generation`.
 fn read_fork(group: &Group, generation: u64) -> Transaction {
     let read = |client| Micro::Read { key: fork_key(client, generation) };
     Transaction::new(group.members.clone().map(read).collect::<Vec<_>>())

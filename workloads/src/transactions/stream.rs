@@ -1,11 +1,12 @@
-//! One client's stream of transactions.
+//! Generates one client's transactions.
 //!
-//! A transaction is a function of (seed, client, count). Nothing flows back from the store: what a
-//! transaction writes does not depend on what it reads, so a store may run it in one go.
+//! A transaction is a function of (seed, client, count). Its writes do not depend on its reads, so
+//! a store can execute it in one request.
 //!
-//! Few clients work on few keys at a time, as with single operations: transactions that never touch
-//! the same keys at once show nothing about isolation. Written values are unique, so that a read
-//! tells whose write it saw (Adya, "Weak Consistency", 1999, needs that order).
+//! As with single operations, a few clients share a few keys at a time, because transactions that
+//! never conflict reveal nothing about isolation. Written values are unique, so each read
+//! identifies the write that it observed, as the dependency graph requires (Adya, "Weak
+//! Consistency", 1999).
 
 use std::sync::Arc;
 
@@ -18,45 +19,45 @@ use crate::pace::{Due, Pace};
 use crate::rotation::{Group, Rotation};
 use crate::transaction::{Micro, Transaction};
 
-/// Most micro-operations of a transaction on lists or registers.
+/// Maximum micro-operations in a transaction on lists or registers.
 const MICROS_MAX: u64 = 4;
 
-/// Numbers drawn for one transaction at most.
+/// Number of random values reserved for each transaction.
 const DRAWS_PER_TRANSACTION: u64 = 16;
 
-/// Among 100 writes of a register, those whose key was not read before. Where it was, the read tells
-/// which value the write replaced.
+/// Percentage of register writes without a preceding read. A preceding read reveals which value the
+/// write replaced.
 const BLIND_WRITES_PERCENT: u64 = 10;
 
-/// A list lives for this part of the operations of a register: it is read whole each time.
+/// A list's lifetime is a register's divided by this number, because lists are read in full.
 const LIST_LIFE_DIVISOR: u32 = 4;
 
-/// Counts of one client in which each member of its group writes one key. The others are reads.
+/// Transactions per client in one `long-fork` generation. One is a write and the others are reads.
 const FORK_LIFE: u64 = 4;
 
-/// Most money in one transfer: large enough for accounts to run dry at times.
+/// Maximum transfer amount; large enough to empty an account occasionally.
 const AMOUNT_MAX: u64 = 30;
 
-/// Locks that a group of clients shares. With one, nearly all are refused.
+/// Number of locks per client group. With a single lock, nearly every acquisition fails.
 const LOCKS: u64 = 2;
 
-/// How many of 100 locks are kept for long, so that faults meet a client that holds one.
+/// Percentage of locks that are held for a long time, so that faults hit a lock holder.
 const LONG_HOLDS_PERCENT: u64 = 2;
 
-/// For how many counts a lock is kept for long: up to a second and a half at the usual rate.
+/// Maximum duration of a long hold, in counts: 1.5 s at the default rate.
 const LONG_HOLD_MAX: u64 = 150;
 
-/// What a client does next.
+/// The next action that a transaction generator gives its client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TransactionStep {
-    /// It asks the store.
+    /// Invoke this transaction.
     Invoke(Transaction),
-    /// It waits until this time, in nanoseconds since the load began, and asks again.
+    /// Wait until this time, in ns since the workload started, then poll the generator again.
     WaitUntil(u64),
 }
 
-/// One client's transactions.
+/// The transaction generator of one client.
 #[derive(Debug, Clone)]
 pub struct TransactionStream {
     kind: TransactionKind,
@@ -70,18 +71,18 @@ pub struct TransactionStream {
     lock: Hold,
 }
 
-/// What a client knows of its lock.
+/// A client's view of its lock in the lock workload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Hold {
-    /// It has none.
+    /// The client holds no lock.
     Free,
-    /// It asked for this one.
+    /// The client has requested this lock.
     Asked(Arc<str>),
-    /// It keeps this one until this count.
+    /// The client holds this lock until this count.
     Until(Arc<str>, u64),
 }
 
-/// The numbers drawn for one transaction, one after the other.
+/// A cursor over the random values reserved for one transaction.
 struct Chance<'a> {
     draws: &'a mut Draws,
     next: u64,
@@ -120,7 +121,7 @@ impl TransactionStream {
         }
     }
 
-    /// Takes note of how the last one ended: only who holds a lock gives it back.
+    /// Records the outcome of the last request, so that only an acquired lock is released.
     pub fn learn(&mut self, last: &Outcome) {
         let Hold::Asked(key) = &self.lock else { return };
         let key = Arc::clone(key);
@@ -135,7 +136,7 @@ impl TransactionStream {
         }
     }
 
-    /// The next step with a lock, of which a client has one at a time.
+    /// Returns the next step of the lock workload. A client holds at most one lock at a time.
     fn with_lock(&mut self, count: u64) -> TransactionStep {
         let held = match std::mem::replace(&mut self.lock, Hold::Free) {
             Hold::Until(key, end) if count < end => {
@@ -155,7 +156,7 @@ impl TransactionStream {
         })
     }
 
-    /// What the client does next, at `now_ns` since the load began.
+    /// Returns the client's next step. `now_ns` is the time since the workload started.
     pub fn next(&mut self, now_ns: u64) -> TransactionStep {
         match self.pace.next(now_ns) {
             Due::Now(count) if self.kind == TransactionKind::Lock => self.with_lock(count),
@@ -164,12 +165,12 @@ impl TransactionStream {
         }
     }
 
-    /// The transaction at `count`.
     pub(super) fn transaction(&mut self, count: u64) -> Transaction {
         let group = self.group.number;
         let TransactionStream { kind, reads_percent, rotation, draws, .. } = self;
         let mut chance = Chance { draws, next: count.saturating_mul(DRAWS_PER_TRANSACTION) };
-        // Tells who wrote it and when; never 0, which stores like to give back by mistake.
+        // Values encode the client and the count. They are never 0, which buggy stores often
+        // return.
         let first = (count * self.clients + u64::from(self.client)) * MICROS_MAX + 1;
         let unique = |step: usize| {
             i64::try_from(first + step as u64).expect("a count is a moment of the run in slots")
@@ -244,7 +245,8 @@ impl TransactionStream {
             }
             TransactionKind::LongFork => {
                 let generation = count / FORK_LIFE;
-                // The same number at each count of a generation: the one at which it writes.
+                // All counts of a generation sample the same number, which selects the count that
+                // writes.
                 let mut chance = Chance {
                     draws: chance.draws,
                     next: generation * FORK_LIFE * DRAWS_PER_TRANSACTION,

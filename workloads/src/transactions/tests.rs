@@ -1,4 +1,4 @@
-//! Tests of the streams of transactions: their shapes, their keys, their values.
+//! Tests the shape, keys and values of generated transactions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ fn workload(kind: TransactionKind) -> Transactions {
     workload.and_then(|it| it.with_lasting_keys(1)).expect("the defaults fit")
 }
 
-/// The first transactions of every client.
+/// Returns the first `n_counts` transactions of each client, with the client and the count.
 fn all(kind: TransactionKind, n_counts: u64) -> Vec<(u32, u64, Transaction)> {
     let workload = workload(kind);
     let of_client = |client| {
@@ -231,7 +231,7 @@ fn every_workload_is_listed_under_its_name() {
     }
 }
 
-/// Only who was granted a lock gives it back, and it is the one that it asked for.
+/// A client releases a lock only after acquiring it, and releases that same lock.
 #[test]
 fn a_lock_is_released_by_who_holds_it() {
     let mut stream = workload(TransactionKind::Lock).stream(3);

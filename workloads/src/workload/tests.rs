@@ -1,4 +1,4 @@
-//! Tests of the streams: their rate, their keys, their values.
+//! Tests the rate, keys and values of generated operations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,8 +10,8 @@ fn register(options: Options) -> Workload {
     Workload::new(Kind::Register, options).expect("the test's options are sound")
 }
 
-/// The first operations of a client, by count. Streaming them is a hundred times faster than asking
-/// for each.
+/// Returns a client's first operations. Streaming is a hundred times faster than computing each
+/// alone.
 fn first(options: &Options, client: u32, n_operations: usize) -> Vec<Operation> {
     let closed = register(Options { rate: 0, ..options.clone() });
     drive(&mut *closed.generator(client), 1, n_operations as u64)
@@ -20,8 +20,7 @@ fn first(options: &Options, client: u32, n_operations: usize) -> Vec<Operation> 
         .collect()
 }
 
-/// Drives a generator with a clock that jumps to whatever it waits for; an operation takes
-/// `operation_ns`.
+/// Runs a generator in virtual time until `end_ns`, and returns each operation with its start time.
 fn drive(generator: &mut dyn Generator, operation_ns: u64, end_ns: u64) -> Vec<(u64, Operation)> {
     let mut now_ns = 0;
     let mut done = Vec::new();
@@ -118,8 +117,7 @@ fn every_key_is_shared_by_three_to_ten_clients() {
                     *count_of.entry(key).or_default() += 1;
                 }
             }
-            // The first and last keys of each place live shorter than the others within the part
-            // looked at.
+            // Skip the first and last key of each slot, which the sample covers only partly.
             for (key, users) in users.iter().filter(|(key, _)| count_of[*key] >= 50) {
                 assert!(
                     (3..=10).contains(&users.len()),
@@ -288,7 +286,8 @@ fn deletes_take_the_place_of_writes_and_move_nothing_else() {
     );
 }
 
-/// A closed loop of one client that changes registers by compare-and-set only; answers by `answer`.
+/// Runs one closed-loop client against `respond` and returns its compare-and-set (expected, new)
+/// pairs.
 fn expectations(answer: impl Fn(&Operation) -> Outcome) -> Vec<(Option<i64>, i64)> {
     let options = Options {
         rate: 0,

@@ -1,37 +1,37 @@
-//! For one order of the operations, every way to give each event a change.
+//! Enumerates, for one order of the operations, every assignment of events to changes.
 
 use super::orders::{Prefix, Solver};
 use super::problem::{Event, Problem, Set, Stream, members};
 use crate::feeds::clock::NEVER;
 use crate::history::feeds::Content;
 
-/// What an event is taken for.
+/// The interpretation of one event in a matching.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Choice {
-    /// The first delivery of this change.
+    /// The first delivery of the change with this index.
     Delivers(usize),
-    /// A change from before the recording.
+    /// A change made before the history began.
     Old,
-    /// A repetition, which says nothing about order.
+    /// A duplicate delivery, which does not constrain the order.
     Repeats,
 }
 
-/// What the events of one stream have shown.
+/// The changes that the events of one stream have been matched to so far.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Delivered {
-    /// The changes that came in their order.
+    /// Changes that were delivered in order.
     pub(super) in_order: Set,
-    /// Those, and the ones that came only as redeliveries.
+    /// The changes in `in_order`, plus those that arrived only as redeliveries.
     pub(super) all: Set,
-    /// The changes that are ordered after an event from before the recording.
+    /// Changes that are ordered after an event that predates the history.
     pub(super) after_old: Set,
 }
 
 pub(super) struct Matching {
     pub(super) streams: Vec<Delivered>,
-    /// For each change: its revision, and when its first event came.
+    /// For each change: its revision, and the arrival time of its first event.
     pub(super) facts: Vec<(Option<i64>, u64)>,
-    /// The revisions of events from before the recording, each with the changes that must be higher.
+    /// Revisions of events that predate the history, each with the changes that must exceed it.
     pub(super) old_revisions: Vec<(Set, i64)>,
     choices: Vec<Vec<Choice>>,
 }
@@ -48,7 +48,7 @@ impl Matching {
 }
 
 impl Solver<'_> {
-    /// Whether the order explains the streams from this one on, given the matching of those before.
+    /// Returns whether the order explains the streams from `index` on, given the matching so far.
     pub(super) fn match_streams(&mut self, prefix: &Prefix, number: usize) -> bool {
         let Some(stream) = self.settings.streams.get(number) else { return true };
         let Some(event) = stream.events.get(self.matching.choices[number].len()) else {
@@ -62,7 +62,7 @@ impl Solver<'_> {
             || self.try_old(prefix, number, event)
     }
 
-    /// Goes on to the next event.
+    /// Records `assignment` for the current event, matches the remaining events, then backtracks.
     fn choose(&mut self, prefix: &Prefix, number: usize, choice: Choice, next: Delivered) -> bool {
         let before = std::mem::replace(&mut self.matching.streams[number], next);
         self.matching.choices[number].push(choice);
@@ -113,7 +113,7 @@ impl Solver<'_> {
         if problem.changes[last].operation == problem.changes[change].operation {
             return event.position != Some(0) || last_event.position.is_none();
         }
-        // The schedule would find this gap too, but only after all later events are matched.
+        // The schedule would find this gap too, but only after matching all later events.
         let optional = prefix.undoing_deletes | prefix.idle_deletes | problem.intermediate;
         let between = before & self.around(prefix, last).1 & event.scope & stream.watched;
         problem.allowed.coalesced

@@ -1,15 +1,15 @@
-//! An exact search for an execution that explains the feeds of a small history, or of one key of a
-//! large one.
+//! Searches exhaustively for an execution that explains the feeds of a small history, or of one key
+//! of a large history.
 //!
 //! ```text
-//! problem    the operations and events that take part
-//! orders     every order of the operations that their times and reads allow
-//! matching   for one order, every way to give each event a change
-//! schedule   for one matching, times and revisions that excuse every change that was not shown
+//! problem    encodes the operations and events that take part
+//! orders     enumerates the operation orders that timestamps and reads allow
+//! matching   enumerates, for one order, the assignments of events to changes
+//! schedule   finds, for one matching, times and revisions that excuse every undelivered change
 //! ```
 //!
-//! A key is searched without the others, which allows more, never less. The work is bounded by a
-//! count of steps, so a verdict does not depend on the machine.
+//! Searching one key without the others only drops constraints, so it causes no false positives.
+//! The work is bounded by a step count, so the verdict does not depend on the machine.
 
 mod matching;
 mod orders;
@@ -26,19 +26,19 @@ use super::written::Match;
 use super::{Broken, Rule, words};
 use crate::history::feeds::What;
 
-/// Steps for a whole history: a few tenths of a second.
+/// Step budget for searching a whole history, which takes a few tenths of a second.
 const STEPS_OF_HISTORY_MAX: u64 = 30_000_000;
 
-/// Steps for one key of a larger history, and for all of its keys together.
+/// Step budgets for one key of a larger history, and for all of its keys together.
 const STEPS_OF_KEY_MAX: u64 = 300_000;
 const STEPS_OF_KEYS_MAX: u64 = 5_000_000;
 
-/// Most lines of feeds, and of operations, in the evidence.
+/// Maximum number of events, and separately of operations, listed as evidence.
 const EVIDENCE_LINES_MAX: usize = 12;
 
 pub(super) struct Searched {
     pub(super) broken: Option<Broken>,
-    /// How many events match several writes and were not part of a search that finished.
+    /// Number of events that match several writes and were not covered by a complete search.
     pub(super) n_unsearched: usize,
 }
 
@@ -72,7 +72,7 @@ pub(super) fn judge(context: &Context<'_>, seen: &[Seen], checks_liveness: bool)
     Searched { broken: None, n_unsearched: ambiguous.values().sum() }
 }
 
-/// For each key that has any, how many of its events match several writes.
+/// Counts, per key, the events that match several writes. Keys without any are omitted.
 fn ambiguous_events(context: &Context<'_>) -> BTreeMap<u32, usize> {
     let written = &context.written;
     let mut by_group = vec![0; written.groups.len()];
@@ -90,7 +90,7 @@ fn ambiguous_events(context: &Context<'_>) -> BTreeMap<u32, usize> {
     by_key
 }
 
-/// The writes, reads and events of each of these keys that has writes.
+/// Collects the writes, reads and events of each wanted key that has writes.
 fn selections(context: &Context<'_>, is_wanted: impl Fn(u32) -> bool) -> BTreeMap<u32, Selection> {
     let written = &context.written;
     let mut all: BTreeMap<u32, Selection> = BTreeMap::new();
@@ -121,7 +121,7 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// The violation, if there is one; `None` if the search is too large.
+    /// Searches `selection` for a violation. The outer `None` means that it is too large to decide.
     fn decide(&mut self, selection: Selection, steps_max: u64) -> Option<Option<Broken>> {
         let setup = (self.seen.len() * selection.writes.len()) as u64;
         self.steps_left = self.steps_left.checked_sub(setup)?;
@@ -134,7 +134,7 @@ impl Search<'_> {
         let streams = &problem.streams[..];
         let mut settings = Settings { streams, uses_reads: true, liveness: self.checks_liveness };
         let mut outcome = run(settings);
-        // Reads that have no order by themselves are not the fault of a feed.
+        // If the reads alone admit no order, the feeds are not to blame: ignore the reads.
         if outcome == Outcome::Impossible
             && run(Settings { streams: &[], ..settings }) != Outcome::Explained
         {

@@ -1,15 +1,15 @@
-//! Every order of the operations that their times and reads allow.
+//! Enumerates, by backtracking, every order of the operations that timestamps and reads allow.
 
 use super::matching::Matching;
 use super::problem::{Constraints, Problem, SIZE_MAX, Set, Stream, members};
 use crate::history::feeds::Content;
 
-/// What an execution has to explain.
+/// The observations that an execution has to explain.
 #[derive(Clone, Copy)]
 pub(super) struct Settings<'a> {
     pub(super) streams: &'a [Stream],
     pub(super) uses_reads: bool,
-    /// Whether a feed that fell silent owes every change before its silence.
+    /// Whether a feed that went idle must have delivered every change made before that.
     pub(super) liveness: bool,
 }
 
@@ -20,27 +20,27 @@ pub(super) enum Outcome {
     OutOfSteps,
 }
 
-/// The start of an execution.
+/// State after a prefix of a candidate execution.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Prefix {
     operations: Set,
-    /// The earliest time at which its last operation took effect.
+    /// Earliest time at which the last operation of the prefix can have taken effect.
     time_ns: u64,
     pub(super) changes: Set,
     /// The last change of each key.
     current: Set,
-    /// Deletes of keys that were absent.
+    /// Deletes of keys that were already absent.
     pub(super) idle_deletes: Set,
     /// Deletes of keys that were absent before their transaction.
     pub(super) undoing_deletes: Set,
 }
 
-/// One position in an order.
+/// An operation at its position in a candidate order.
 #[derive(Clone, Copy)]
 pub(super) struct Placed {
     pub(super) operation: usize,
     pub(super) earliest_ns: u64,
-    /// The changes of the operations before it.
+    /// The changes of all earlier operations in the order.
     pub(super) changes_before: Set,
 }
 
@@ -50,12 +50,12 @@ pub(super) struct Solver<'a> {
     constraints: Constraints,
     steps_left: u64,
     pub(super) order: Vec<Placed>,
-    /// The position of each operation that is in the order.
+    /// Position in `order` of each operation that has been ordered.
     pub(super) positions: [usize; SIZE_MAX],
     pub(super) matching: Matching,
 }
 
-/// Searches for an execution. Also returns how many steps that took.
+/// Searches for an execution that explains the feeds. Returns the outcome and the steps used.
 pub(super) fn solve(problem: &Problem, settings: Settings<'_>, steps_max: u64) -> (Outcome, u64) {
     let mut solver = Solver {
         problem,
@@ -75,13 +75,13 @@ pub(super) fn solve(problem: &Problem, settings: Settings<'_>, steps_max: u64) -
 }
 
 impl Solver<'_> {
-    /// False if no steps are left.
+    /// Deducts `steps` from the budget. Returns false if the budget is exhausted.
     pub(super) fn spend(&mut self, steps: usize) -> bool {
         self.steps_left = self.steps_left.saturating_sub(steps as u64);
         self.steps_left > 0
     }
 
-    /// Whether some order that begins so explains the feeds.
+    /// Returns whether some order that starts with `prefix` explains the feeds.
     fn extend(&mut self, prefix: Prefix) -> bool {
         let problem = self.problem;
         let operations = &problem.operations;
@@ -103,7 +103,8 @@ impl Solver<'_> {
                     || operation.reads.iter().all(|&(key, value, is_equal)| {
                         (self.value(prefix.current & key) == value) == is_equal
                     }));
-            // A read that has begun and fits loses nothing by coming now.
+            // A read that has been invoked and matches the state can be ordered now without
+            // branching.
             if is_possible && operation.changes == 0 && operation.after_ns <= prefix.time_ns {
                 candidates = 1 << number;
                 break;
@@ -124,7 +125,7 @@ impl Solver<'_> {
         })
     }
 
-    /// The value of a key, given its last change or none.
+    /// Returns the value of a key, given a set with its last change (empty if it has none).
     fn value(&self, last: Set) -> Content {
         members(last).next().map_or(self.problem.initial, |it| self.problem.changes[it].value)
     }
@@ -150,8 +151,8 @@ impl Solver<'_> {
         next
     }
 
-    /// The changes that every feed shows before this one, and those that it shows after it. The
-    /// changes of one transaction have an order only if they have one key.
+    /// Returns the changes that every feed must deliver before change `index`, and those after it.
+    /// The changes of one transaction are ordered only if they have the same key.
     pub(super) fn around(&self, prefix: &Prefix, index: usize) -> (Set, Set) {
         let change = &self.problem.changes[index];
         let earlier = self.order[self.positions[change.operation]].changes_before;

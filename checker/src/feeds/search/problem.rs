@@ -1,4 +1,4 @@
-//! The operations and events of one search, with sets of them as bits.
+//! Encodes the operations and events of one feed search, using bit sets for speed.
 
 use crate::feeds::clock::NEVER;
 use crate::feeds::context::{Context, compacted, first_revision};
@@ -7,16 +7,16 @@ use crate::feeds::seen::Seen;
 use crate::feeds::written::Read;
 use crate::history::feeds::{Content, What};
 
-/// A set of operations or of changes.
+/// A set of operation indices or of change indices, one bit each.
 pub(super) type Set = u64;
 
-/// Most operations of a search, and most changes.
+/// Maximum number of operations in a search, and maximum number of changes.
 pub(super) const SIZE_MAX: usize = Set::BITS as usize;
 
-/// Most events and openings of a search: each is one level of recursion.
+/// Maximum number of events plus subscriptions in a search. Each adds a level of recursion.
 const DEPTH_MAX: usize = 512;
 
-/// The numbers in a set, from the lowest.
+/// Iterates over the indices in `set` in ascending order.
 pub(super) fn members(mut set: Set) -> impl Iterator<Item = usize> {
     std::iter::from_fn(move || {
         let lowest = (set != 0).then(|| set.trailing_zeros() as usize)?;
@@ -29,12 +29,12 @@ fn set_where<T>(items: &[T], is_member: impl Fn(&T) -> bool) -> Set {
     (0..).zip(items).filter(|(_, item)| is_member(item)).fold(0, |set, (bit, _)| set | 1 << bit)
 }
 
-/// The part of a history that is searched.
+/// The writes, reads and events of a history that take part in one search.
 #[derive(Default)]
 pub(super) struct Selection {
     pub(super) writes: Vec<u32>,
     pub(super) reads: Vec<Read>,
-    /// The opening and the item of each.
+    /// Each event as (subscription index, item index).
     pub(super) events: Vec<(usize, usize)>,
 }
 
@@ -47,24 +47,24 @@ impl Selection {
 }
 
 pub(super) struct Operation {
-    /// Its index in the history.
+    /// Index of the operation in the history.
     pub(super) number: u32,
     pub(super) after_ns: u64,
     pub(super) by_ns: u64,
-    /// The changes of a key, a value, and whether the key held this value or any other.
+    /// Each read as (changes of its key, value, whether the key equalled that value).
     pub(super) reads: Vec<(Set, Content, bool)>,
     pub(super) changes: Set,
-    /// The keys of a lease are deleted at one revision, by operations of unknown outcome.
+    /// True for indeterminate deletes: the keys of a lease are all deleted at one revision.
     pub(super) may_share_revision: bool,
 }
 
-/// One write of an operation. Those of one transaction are numbered in its order.
+/// One write of an operation. The changes of a transaction are numbered in program order.
 pub(super) struct Change {
     pub(super) operation: usize,
     pub(super) value: Content,
-    /// All changes of its key.
+    /// All changes of the same key.
     pub(super) same_key: Set,
-    /// All changes whose revisions come from the same counter.
+    /// All changes that share this change's revision counter.
     pub(super) same_counter: Set,
 }
 
@@ -73,19 +73,20 @@ pub(super) struct Event {
     pub(super) value: Content,
     pub(super) revision: Option<i64>,
     pub(super) arrived_ns: u64,
-    /// Its position in its message, if that is known.
+    /// Position of the event within its message, if known.
     pub(super) position: Option<u32>,
-    /// The changes of its key, those with its value, and those that are ordered with it.
+    /// All changes of the event's key. `candidates` are those that also match the event's value,
+    /// and `scope` has all changes that are ordered with the event.
     pub(super) same_key: Set,
     pub(super) candidates: Set,
     pub(super) scope: Set,
     pub(super) may_be_old: bool,
     pub(super) is_redelivery: bool,
-    /// Whether a bookmark or a higher revision came before it, so that it can only be a repetition.
+    /// Whether a bookmark or a higher revision arrived earlier, so that it must be a duplicate.
     pub(super) is_late: bool,
 }
 
-/// One opening.
+/// The events of one subscription, and the bounds on what it must deliver.
 pub(super) struct Stream {
     pub(super) opening: usize,
     pub(super) events: Vec<Event>,
@@ -93,7 +94,7 @@ pub(super) struct Stream {
     pub(super) owes_after_ns: Option<u64>,
     pub(super) first_revision: Option<i64>,
     pub(super) compacted: Option<i64>,
-    /// For each change, the revision up to which the opening has sent everything of its scope.
+    /// For each change, the revision up to which the subscription is complete in its scope.
     pub(super) complete_up_to: Vec<Option<i64>>,
     pub(super) silent_ns: Option<u64>,
 }
@@ -104,16 +105,16 @@ pub(super) struct Problem {
     pub(super) operations: Vec<Operation>,
     pub(super) changes: Vec<Change>,
     pub(super) streams: Vec<Stream>,
-    /// The changes that their own transaction overwrites.
+    /// Changes that are overwritten later in the same transaction.
     pub(super) intermediate: Set,
-    /// The changes that any feed asked for.
+    /// Changes that at least one subscription watches.
     pub(super) watched: Set,
-    /// After each of these times, these changes have a higher revision than this one.
+    /// Triples (time, changes, revision): after that time, those changes exceed that revision.
     pub(super) floors: Vec<(u64, Set, i64)>,
 }
 
 impl Problem {
-    /// `None` if the selection is too large.
+    /// Encodes `selection`, or returns `None` if it is too large to search.
     pub(super) fn new(context: &Context<'_>, seen: &[Seen], mut all: Selection) -> Option<Problem> {
         all.writes.sort_unstable();
         all.events.sort_unstable();
@@ -202,7 +203,8 @@ impl Problem {
         for index in items {
             let item = &opening.items[index];
             let What::Event { key, value, place } = item.what else { continue };
-            // Without repetitions, the rules on revisions have found every late event.
+            // Unless duplicates are allowed, the revision rules have already found every late
+            // event.
             let passed = if self.allowed.again { &opening.items[n_scanned..index] } else { &[] };
             let bookmarks = passed.iter().filter(|item| item.what == What::Bookmark);
             bookmark = bookmarks.map(|item| item.revision).fold(bookmark, Ord::max);
@@ -234,14 +236,14 @@ impl Problem {
     }
 }
 
-/// What events with only one candidate say: that its operation took effect, by when, and after which
-/// others. That rules out most orders before any matching is tried.
+/// Constraints from events that match exactly one change: its operation took effect, by a known
+/// time and after certain other operations. They prune most orders before any matching is tried.
 pub(super) struct Constraints {
-    /// The operations that certainly took effect.
+    /// Operations that definitely took effect.
     pub(super) required: Set,
-    /// For each operation, the latest time at which it took effect.
+    /// For each operation, the latest time at which it can have taken effect.
     pub(super) by_ns: Vec<u64>,
-    /// For each operation, those that some feed showed before it.
+    /// For each operation, the operations that some feed delivered before it.
     pub(super) predecessors: Vec<Set>,
 }
 
@@ -252,7 +254,7 @@ impl Constraints {
         let mut by_ns: Vec<u64> = operations.iter().map(|operation| operation.by_ns).collect();
         let mut predecessors = vec![0; operations.len()];
         for stream in streams {
-            // The changes that certainly came, and those that may have come.
+            // The changes that were definitely delivered, and those that may have been.
             let (mut shown, mut perhaps_shown): (Set, Set) = (0, 0);
             for event in &stream.events {
                 let may_repeat = problem.allowed.again && event.candidates & perhaps_shown != 0;

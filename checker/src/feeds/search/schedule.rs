@@ -1,20 +1,21 @@
-//! For one order and one matching, times and revisions that excuse every change that was not shown.
+//! Assigns times and revisions, for one order and matching, that excuse every undelivered change.
 //!
-//! A change is excused by being early (before the opening, or compacted) or late (after the feed's
-//! end). So each operation gets the lowest time and revision that it can have, and they are raised
-//! only when being early does not excuse it. That leaves the most room for the operations after it.
+//! A change need not be delivered if it is early (before the subscription started, or compacted) or
+//! late (after the feed ended). The assignment is greedy: each operation gets the lowest possible
+//! time and revision, which are raised only if being early does not excuse it. That leaves the most
+//! room for later operations.
 
 use super::orders::{Prefix, Solver};
 use super::problem::{SIZE_MAX, Set, members};
 
-/// The least that a change needs to be too late for a stream.
+/// The lowest time and revision at which a change is too late for a stream to deliver it.
 struct Lateness {
     time_ns: u64,
     revision: i64,
 }
 
 impl Solver<'_> {
-    /// Whether the first `n_streams` streams miss no change that they owe.
+    /// Returns whether a schedule exists in which the first `n_streams` streams miss no change.
     pub(super) fn has_schedule(&mut self, prefix: &Prefix, n_streams: usize) -> bool {
         let problem = self.problem;
         if !self.spend((self.order.len() + problem.floors.len()) * (n_streams + 1)) {
@@ -26,7 +27,7 @@ impl Solver<'_> {
             silent |= problem.intermediate | prefix.undoing_deletes;
         }
         let sent = shown | problem.watched & !silent;
-        // For each counter, by its first change: the last revision that it gave out.
+        // The last revision issued by each counter, indexed by the counter's first change.
         let mut counters = [i64::MIN; SIZE_MAX];
         for &(changes, revision) in &self.matching.old_revisions {
             let counter = &mut counters[changes.trailing_zeros() as usize];
@@ -53,7 +54,7 @@ impl Solver<'_> {
                 };
                 given.push((counter, revision));
                 rest &= !same_counter;
-                // A later time may take the excuse from changes that had one.
+                // Raising the time may invalidate the excuses of earlier changes, so start again.
                 if time_ns != before_ns {
                     given.clear();
                     rest = operation.changes & sent;
@@ -69,7 +70,8 @@ impl Solver<'_> {
         true
     }
 
-    /// The lowest revision at which these changes of one operation end; raises the time if needed.
+    /// Returns the lowest possible final revision for `changes`, which belong to one operation, or
+    /// `None` if there is none. Raises `time_ns` if needed.
     fn settle(
         &self,
         prefix: &Prefix,
@@ -80,7 +82,7 @@ impl Solver<'_> {
     ) -> Option<i64> {
         let known = || members(changes).filter_map(|change| self.matching.facts[change].0);
         let range = known().min().zip(known().max());
-        // A stream that is not matched yet may still widen the range.
+        // A stream that has not been matched yet may still widen the revision range.
         let is_final = n_streams == self.settings.streams.len();
         for &(opened_ns, later, revision) in &self.problem.floors {
             if opened_ns < *time_ns && later & changes != 0 {
@@ -115,12 +117,12 @@ impl Solver<'_> {
         }
     }
 
-    /// The changes of a stream that are ordered with this one.
+    /// Returns the changes that a stream must order relative to `change`.
     fn scope(&self, change: usize) -> Set {
         if self.problem.allowed.per_key { self.problem.changes[change].same_key } else { !0 }
     }
 
-    /// Whether a change at this time and revision is too early for a stream, or replaced in it.
+    /// Returns whether `change`, at this (time, revision), precedes the stream or was coalesced.
     fn is_excused(&self, prefix: &Prefix, number: usize, change: usize, at: (u64, i64)) -> bool {
         let (time_ns, revision) = at;
         let (stream, delivered) = (&self.settings.streams[number], self.matching.streams[number]);
@@ -135,12 +137,13 @@ impl Solver<'_> {
             || self.problem.allowed.coalesced && replacing != 0
     }
 
-    /// `None` if the stream has shown a later change.
+    /// Returns the threshold past which `change` is too late for the stream, or `None` if the
+    /// stream has delivered a later change.
     fn lateness(&self, prefix: &Prefix, number: usize, change: usize) -> Option<Lateness> {
         let (stream, delivered) = (&self.settings.streams[number], self.matching.streams[number]);
         let (_, after) = self.around(prefix, change);
         let time_ns = stream.silent_ns.filter(|_| self.settings.liveness).unwrap_or(0);
-        // It may wait to be sent as part of a later change of its key.
+        // With coalescing, the change may be waiting to be merged into a later change of its key.
         let replacing = after & self.problem.changes[change].same_key & !prefix.idle_deletes;
         if self.problem.allowed.coalesced && replacing != 0 {
             return Some(Lateness { time_ns, revision: i64::MIN });

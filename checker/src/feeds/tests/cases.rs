@@ -1,11 +1,11 @@
-//! Each rule with a feed that breaks it.
+//! Tests each feed rule with a feed that violates it.
 
 use super::{broken, findings};
 use crate::history::History;
 use crate::judge::{Traces, judge};
 use crate::verdict::Verdict;
 
-/// Five writes of one client, one after the other: `a` = 1 to 5.
+/// Five sequential writes by one client, which set `a` to 1 through 5.
 pub(super) const WRITES: &str = r#"{"time":10,"type":"invoke","process":0,"f":"write","key":"a","value":1}
 {"time":11,"type":"ok","process":0,"f":"write","key":"a","value":1}
 {"time":20,"type":"invoke","process":0,"f":"write","key":"a","value":2}
@@ -18,7 +18,8 @@ pub(super) const WRITES: &str = r#"{"time":10,"type":"invoke","process":0,"f":"w
 {"time":51,"type":"ok","process":0,"f":"write","key":"a","value":5}
 "#;
 
-/// The lines of a feed of `w`, after the writes. `#3` stands for the event that shows 3.
+/// Returns `WRITES` followed by feed lines of process `w`. `#3` abbreviates an event with value 3,
+/// and `#3@4` the same event at revision 4.
 pub(super) fn with_feed(lines: &[&str]) -> String {
     let mut text = WRITES.to_owned();
     for (line, time) in lines.iter().zip(100..) {
@@ -62,7 +63,7 @@ fn nothing_comes_that_is_older_than_what_was_asked_for() {
 
 #[test]
 fn the_order_of_a_feed_is_the_order_of_time() {
-    // Revisions rise, but the change that they name first was made last.
+    // Revisions increase, but the first event belongs to the later write.
     let found = only(&[OPEN, OPENED, "#2@2", "#1@3"]);
     assert!(
         found.contains("took effect before another write was invoked, but arrived after"),
@@ -90,7 +91,7 @@ fn none_is_missing_between_the_first_and_the_last() {
 
 #[test]
 fn an_event_that_another_feed_showed_is_owed() {
-    // Nobody knows whether the write of 9 happened, but one feed saw it.
+    // The write of 9 is indeterminate, but one feed delivered it.
     let unknown = r#"{"time":12,"type":"invoke","process":1,"f":"write","key":"b","value":9}
 {"time":99,"type":"info","process":1,"f":"write","key":"b","value":9}
 "#;
@@ -127,7 +128,7 @@ fn a_transaction_is_not_split() {
     assert!(found.contains("one transaction (revision 2) across two messages"), "{found}");
     let whole = message(&format!("{one},{two}"));
     assert_eq!(broken(&with_feed(&[OPEN, OPENED, &whole])), Vec::<String>::new());
-    // Who writes a line for each event says nothing of messages.
+    // With one line per event, the history carries no message boundaries.
     let alone = |event: &str| format!("\"event\":{event}");
     let lines = with_feed(&[OPEN, OPENED, &alone(one), &alone(two)]);
     assert_eq!(broken(&lines), Vec::<String>::new());
@@ -150,7 +151,7 @@ fn every_acknowledged_change_arrives_in_the_end() {
     let history = History::read(format!("{late}{line}").as_bytes()).expect("a history");
     let found = findings(&history, true, Some("the harness itself stalled for 900 ms"));
     assert_eq!(found[0].verdict, Verdict::Unknown);
-    // Cut before its end, a feed owes nothing more.
+    // A feed that is cut off before its end need not deliver the remaining changes.
     assert_eq!(broken(&late), Vec::<String>::new());
 }
 
@@ -164,7 +165,7 @@ fn two_feeds_show_the_same() {
 
 #[test]
 fn a_feed_has_the_order_of_reads() {
-    // Written at one time; a read saw 2, and a later one saw 1.
+    // The writes are concurrent; one read returned 2, and a later read returned 1.
     let text = r#"{"time":10,"type":"invoke","process":0,"f":"write","key":"a","value":1}
 {"time":11,"type":"invoke","process":1,"f":"write","key":"a","value":2}
 {"time":12,"type":"invoke","process":2,"f":"read","key":"a"}
@@ -187,7 +188,7 @@ fn a_feed_has_the_order_of_reads() {
 
 #[test]
 fn feeds_without_revisions_are_compared_with_each_other() {
-    // Three writes at one time, so that only feeds have an order.
+    // The three writes are concurrent, so only the feeds order them.
     let write = |process: u64| {
         let about =
             format!("\"process\":{process},\"f\":\"write\",\"key\":\"a\",\"value\":{process}");

@@ -1,4 +1,4 @@
-//! Whole files with feeds, read and judged as by `squall check`.
+//! Tests complete history files with feeds, read and checked as `squall check` does.
 
 use std::fmt::Write;
 
@@ -11,7 +11,7 @@ fn judged(text: &str, options: &ReadOptions) -> Judgement {
     judge_interpretations(&all, Traces::Missing, &Judging::default())
 }
 
-/// `words` are part of a finding or of a note.
+/// Asserts the verdict, and that a finding or a note contains `expected`.
 #[track_caller]
 fn assert_with(options: &ReadOptions, text: &str, verdict: Verdict, words: &str) {
     let judgement = judged(text, options);
@@ -51,8 +51,8 @@ fn small_files_get_their_verdicts() {
     }
 }
 
-/// A file in which one client does these operations, each followed by its event if it has one. The
-/// feed is open from the start and falls silent in the end.
+/// Builds a history in which one client runs the given operations, each followed by its event, if
+/// any. The feed is open from the start and idle at the end.
 fn sequential<A: AsRef<str>, B: AsRef<str>>(promises: &str, steps: &[(A, B)]) -> String {
     let feed = r#""type":"feed","process":"w""#;
     let mut text = format!(
@@ -75,7 +75,7 @@ fn sequential<A: AsRef<str>, B: AsRef<str>>(promises: &str, steps: &[(A, B)]) ->
     text + &format!("{{\"time\":7000000000,{feed},\"closed\":{{\"waited_ms\":5000}}}}\n")
 }
 
-/// A write of `k` and its event, with values as JSON text.
+/// Returns the JSON fields of a write of `k` and of its event. Both values are JSON text.
 fn write(written: &str, shown: &str) -> (String, String) {
     (format!(r#""f":"write","key":"k","value":{written}"#), format!(r#""key":"k","value":{shown}"#))
 }
@@ -100,7 +100,7 @@ fn the_option_decides_whether_another_spelling_is_the_same_value() {
         steps[1].1.clear();
         assert_judged(&sequential("", &steps), Invalid, "");
     }
-    // One event has the value as it was written, so the other one is damaged.
+    // One event has the value exactly as written, so the other event's value is corrupt.
     let steps = [write("1", "1"), write("2", r#"{"v":2}"#)];
     assert_judged(&sequential("", &steps), Invalid, "no client wrote");
 }

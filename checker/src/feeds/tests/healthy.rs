@@ -1,4 +1,4 @@
-//! What healthy stores do, and no rule may accuse.
+//! Tests behaviour of correct stores that no feed rule may report as a violation.
 
 use super::cases::{WRITES, with_feed};
 use super::{broken, findings};
@@ -100,7 +100,7 @@ fn deleting_an_absent_key_sends_nothing() {
 
 #[test]
 fn nothing_before_the_opening_is_owed() {
-    // Opened after the second write, without a revision.
+    // The feed opens after the second write and reports no revision.
     let text = WRITES.replace(
         "{\"time\":30,",
         "{\"time\":25,\"type\":\"feed\",\"process\":\"w\",\"f\":\"watch\"}\n{\"time\":26,\"type\":\"feed\",\"process\":\"w\",\"opened\":{}}\n{\"time\":30,",
@@ -137,7 +137,7 @@ fn other_writers_of_other_keys_are_nobodys_concern() {
 
 #[test]
 fn what_stays_open_is_unknown() {
-    // The same value twice, and no revisions.
+    // The same value is written twice, and the feed has no revisions.
     let text = r#"{"time":10,"type":"invoke","process":0,"f":"write","key":"a","value":1}
 {"time":11,"type":"ok","process":0,"f":"write","key":"a","value":1}
 {"time":20,"type":"invoke","process":0,"f":"write","key":"a","value":1}

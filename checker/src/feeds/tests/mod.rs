@@ -1,4 +1,4 @@
-//! The rules on feeds, one by one and against brute force.
+//! Tests the change feed rules individually and against a brute-force oracle.
 
 mod cases;
 mod files;
@@ -15,7 +15,7 @@ fn findings(history: &History, reads_hold: bool, restless: Option<&str>) -> Vec<
     super::judge(history, reads_hold, restless).findings
 }
 
-/// The messages of the rules that are broken.
+/// Checks the feeds of a history and returns the messages of the violated rules.
 fn broken(lines: &str) -> Vec<String> {
     let history = History::read(lines.as_bytes()).expect("the lines are a history");
     let found = findings(&history, true, None);

@@ -1,7 +1,8 @@
-//! Whether any execution of a store explains what clients and feeds saw, by trying all of them.
+//! A brute-force oracle that decides whether any execution of a store explains what the clients and
+//! feeds observed.
 //!
-//! It shares nothing with the checker. It builds every log that the store may have had, with a time
-//! and a revision for each change, and then asks of each feed alone whether it may show that log.
+//! It shares no code with the checker. It enumerates every log that the store may have had, with a
+//! time and a revision for each change, and tests each feed separately against that log.
 
 use super::simulated::{Event, Feed, Line, Outcome, SILENT_FROM, Step, Story, Value};
 
@@ -11,10 +12,10 @@ struct Entry {
     operation: usize,
     key: usize,
     value: Value,
-    /// Whether it deletes a key that is absent.
+    /// Whether the change deletes a key that is already absent.
     is_idle: bool,
     time: u64,
-    /// `None` while revisions are not chosen.
+    /// `None` until a revision has been assigned.
     revision: Option<i64>,
 }
 
@@ -33,7 +34,8 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// Tries every next operation, at every time that matters.
+    /// Returns whether `log` extends to a valid execution, trying each next operation at each
+    /// relevant time.
     fn extend(&self, done: u32, now: u64, store: [Value; 2], log: &[Entry]) -> bool {
         let story = self.story;
         let rest = || story.operations.iter().enumerate().filter(|(it, _)| done & 1 << it == 0);
@@ -59,7 +61,8 @@ impl Walk<'_> {
         })
     }
 
-    /// The store after an operation, and all that it may add to the log; `None` if a read differs.
+    /// Applies an operation and returns the new store state with every set of log entries that it
+    /// may add. Returns `None` if one of its reads contradicts the state.
     fn apply(
         &self,
         number: usize,
@@ -95,8 +98,8 @@ impl Walk<'_> {
     }
 }
 
-/// The events of a feed, each with its time, the highest bookmark before it, and whether it starts a
-/// message.
+/// Returns the events of a feed, each with its time, the highest preceding bookmark, and whether it
+/// starts a message.
 fn events(feed: &Feed) -> Vec<(Event, u64, Option<i64>, bool)> {
     let (mut all, mut bookmark) = (Vec::new(), None);
     for (time, line) in &feed.lines {
@@ -120,8 +123,8 @@ fn bookmark(feed: &Feed) -> Option<i64> {
     feed.lines.iter().filter_map(revision).max()
 }
 
-/// Tries revisions for the entries from this one on: the next free one, and those around every
-/// revision that a feed names.
+/// Searches for valid revisions for the entries from `next` on. The candidates are the next free
+/// revision and those at or just after each revision that a feed mentions.
 fn with_revisions(story: &Story, log: &mut [Entry], next: usize) -> bool {
     let Some(&entry) = log.get(next) else { return shows_all(story, log) };
     let all_events: Vec<Event> = story.feeds.iter().flat_map(events).map(|it| it.0).collect();
@@ -138,7 +141,7 @@ fn with_revisions(story: &Story, log: &mut [Entry], next: usize) -> bool {
     choices.sort_unstable();
     choices.dedup();
     let operation = &story.operations[entry.operation];
-    // Like the keys of a lease that was revoked.
+    // Indeterminate deletes may share a revision, like the keys of a revoked lease.
     let may_share = operation.outcome == Outcome::Unknown
         && !log[..next].iter().any(|it| (it.key, it.revision) == (entry.key, Some(last)))
         && !operation.steps.iter().any(|step| matches!(step, Step::Write(_, Some(_))));
@@ -147,7 +150,7 @@ fn with_revisions(story: &Story, log: &mut [Entry], next: usize) -> bool {
         let is_from_future = |feed: &Feed| {
             matches!(feed.opened, Some((time, Some(at))) if time < entry.time && revision <= at)
         };
-        // The changes of a transaction have one revision, unless events say otherwise.
+        // The changes of a transaction share one revision, unless events show otherwise.
         let fits_sibling = sibling.is_none_or(|it| {
             it.revision == Some(revision)
                 || is_named(it.key, it.revision) && is_named(entry.key, Some(revision))
@@ -162,7 +165,7 @@ fn with_revisions(story: &Story, log: &mut [Entry], next: usize) -> bool {
     })
 }
 
-/// A revision that is not chosen yet is taken to be whatever helps.
+/// Returns whether every feed is consistent with `log`. An unassigned revision matches anything.
 fn shows_all(story: &Story, log: &[Entry]) -> bool {
     story.feeds.iter().all(|feed| {
         let first = feed.from.or(feed.opened.and_then(|it| it.1).map(|at| at + 1));
@@ -171,7 +174,7 @@ fn shows_all(story: &Story, log: &[Entry]) -> bool {
     })
 }
 
-/// What an event is taken for.
+/// The change that a feed event is matched to: a log entry, or a change from before the recording.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Pick {
     New(usize),
@@ -198,7 +201,7 @@ impl Reader<'_> {
         one < other && (a.key == b.key || !self.story.per_key && a.operation != b.operation)
     }
 
-    /// Tries everything that the next event may be.
+    /// Returns whether the remaining events can be matched, trying every match for the next event.
     fn reads(&self, picks: &mut Vec<Pick>) -> bool {
         if picks.len() == self.events.len() {
             return (0..self.log.len()).all(|entry| self.is_settled(picks, entry));
@@ -268,7 +271,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Whether it may show a change from before the recording.
+    /// Returns whether `event` may be a change from before the recording began.
     fn may_be_old(&self, event: Event) -> bool {
         let (story, feed) = (self.story, self.feed);
         let is_written = |value: i64| {
@@ -283,7 +286,8 @@ impl Reader<'_> {
         let is_below = |entry: &Entry| {
             event.revision.zip(entry.revision).is_none_or(|(old, recorded)| old < recorded)
         };
-        // A feed that asked for this revision and went past it has shown it, too.
+        // Any other feed that requested this revision and passed it must also have delivered the
+        // event.
         let misses_it = |other: &Feed, revision: i64| {
             let shown = events(other).into_iter().map(|it| it.0);
             let mut shown = shown.filter(|it| self.are_ordered(it.key, event.key));
@@ -300,7 +304,7 @@ impl Reader<'_> {
             && self.log.iter().all(is_below)
     }
 
-    /// Whether an entry was shown, or need not be.
+    /// Returns whether the feed delivered the log entry at `index`, or was not required to.
     fn is_settled(&self, picks: &[Pick], index: usize) -> bool {
         let (story, feed, entry) = (self.story, self.feed, self.log[index]);
         let shown = || {

@@ -1,4 +1,5 @@
-//! Small random histories: the checker accuses exactly those that no execution explains.
+//! Tests on small random histories that the checker rejects exactly those that no execution
+//! explains.
 
 use rand::seq::{IndexedMutRandom, IndexedRandom, IteratorRandom};
 use rand::{RngExt, SeedableRng};
@@ -13,7 +14,7 @@ use crate::feeds::coverage::Coverage;
 use crate::history::History;
 use crate::history::testing::rounds;
 
-/// What goes wrong in one feed.
+/// A defect that is injected into one feed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {
     LostEvent,
@@ -52,7 +53,7 @@ const FAULTS: [Fault; 14] = {
     ]
 };
 
-/// `None` if the story has no room for the fault.
+/// Injects `fault` into a scenario. Returns `None` if the fault does not apply to the scenario.
 fn plant(rng: &mut ChaCha8Rng, story: &mut Story, fault: Fault) -> Option<()> {
     let lines = &mut story.feeds.choose_mut(rng)?.lines;
     let has_events = |&index: &usize| matches!(lines[index].1, Line::Events(_));
@@ -108,7 +109,8 @@ fn plant(rng: &mut ChaCha8Rng, story: &mut Story, fault: Fault) -> Option<()> {
             return Some(());
         }
         Fault::FailedWrite => {
-            // Reads of its value would have no order without any feed.
+            // Fail the last operation: reads of an earlier one's value would be invalid even
+            // without a feed.
             story.operations.last_mut()?.outcome = Outcome::Fail;
             return Some(());
         }
@@ -143,8 +145,8 @@ fn long_histories_of_healthy_stores_are_never_accused() {
     }
 }
 
-/// Compares the checker with the oracle. For each fault: how many histories no execution explains,
-/// and how many of those the rules for large histories find alone.
+/// Compares the checker with the oracle. Returns two counts per fault: the histories that no
+/// execution explains, and how many of those the fast rules detect without a search.
 fn compare(seed: u64, n_histories: usize) -> [[u32; 2]; FAULTS.len()] {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let mut counts = [[0; 2]; FAULTS.len()];

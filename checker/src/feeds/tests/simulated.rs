@@ -1,4 +1,5 @@
-//! Small stores with feeds: a few clients, one order of changes, and feeds that follow it.
+//! Simulates small correct stores with change feeds: a few clients, one total order of changes, and
+//! feeds that follow that order.
 
 use std::fmt::Write;
 
@@ -6,7 +7,7 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 
-/// `None` is an absent key.
+/// The value of a key; `None` means that the key is absent.
 pub(super) type Value = Option<i64>;
 
 /// A read or a write of key 0 or 1.
@@ -40,25 +41,25 @@ pub(super) struct Event {
     pub(super) revision: Option<i64>,
 }
 
-/// One line of a feed.
+/// A batch of events or a bookmark that a simulated feed delivers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Line {
     Events(Vec<Event>),
     Bookmark(i64),
 }
 
-/// One opening.
+/// One subscription to the simulated store's change feed.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Feed {
     pub(super) process: usize,
     pub(super) key: Option<usize>,
     pub(super) from: Option<i64>,
     pub(super) opened: Option<(u64, Option<i64>)>,
-    /// Whether its lines say which events came in one message.
+    /// Whether the history records which events arrived in the same message.
     pub(super) has_messages: bool,
     pub(super) lines: Vec<(u64, Line)>,
     pub(super) compacted: Option<i64>,
-    /// Whether it was silent from [`SILENT_FROM`] on.
+    /// Whether the feed stayed open without further events from [`SILENT_FROM`] on.
     pub(super) is_silent: bool,
 }
 
@@ -71,7 +72,7 @@ pub(super) struct Story {
     pub(super) per_key: bool,
 }
 
-/// Later than every operation and event.
+/// A time after every operation and event.
 pub(super) const SILENT_FROM: u64 = 1_000_000;
 
 /// The changes of one operation.
@@ -81,7 +82,7 @@ struct Commit {
     changes: Vec<(usize, Value)>,
 }
 
-/// What a healthy store does in up to this many operations.
+/// Generates a scenario of a correct store with at most `operations_max` operations.
 pub(super) fn healthy(rng: &mut ChaCha8Rng, operations_max: u64) -> Story {
     let mut story = Story {
         again: rng.random_ratio(1, 4),
@@ -92,7 +93,8 @@ pub(super) fn healthy(rng: &mut ChaCha8Rng, operations_max: u64) -> Story {
     let log = run_clients(rng, &mut story, operations_max);
     let (has_revisions, has_values) = (rng.random_ratio(2, 3), rng.random_ratio(7, 8));
     for number in 0..rng.random_range(1..=3) {
-        // Under `per-key`, revisions are comparable across keys only if some feed says so.
+        // Under `per-key`, revisions are comparable across keys only if some feed shows that they
+        // are.
         let is_plain = number == 0 && story.per_key;
         let is_numbered = has_revisions && (is_plain || rng.random_ratio(9, 10));
         let mut feed = follow(rng, &story, &log, is_plain);
@@ -111,7 +113,8 @@ pub(super) fn healthy(rng: &mut ChaCha8Rng, operations_max: u64) -> Story {
     story
 }
 
-/// Adds operations, and returns the changes that the store sends.
+/// Adds random operations to the scenario and returns the commits that the store sends to its
+/// feeds.
 fn run_clients(rng: &mut ChaCha8Rng, story: &mut Story, operations_max: u64) -> Vec<Commit> {
     let (repeats_values, has_transactions) = (rng.random_ratio(1, 3), rng.random_ratio(1, 2));
     let (sends_intermediate, sends_idle) = (rng.random_ratio(2, 3), rng.random_ratio(1, 6));
@@ -170,7 +173,7 @@ fn run_clients(rng: &mut ChaCha8Rng, story: &mut Story, operations_max: u64) -> 
     log
 }
 
-/// A feed with revisions and values.
+/// Generates a feed that follows `log`, with revisions and values in all events.
 fn follow(rng: &mut ChaCha8Rng, story: &Story, log: &[Commit], is_plain: bool) -> Feed {
     let asked = if rng.random_ratio(1, 2) { 50 } else { rng.random_range(0..40) * 100 + 50 };
     let at = log.iter().rfind(|commit| commit.time < asked).map_or(1, |commit| commit.revision);
@@ -289,7 +292,8 @@ fn field(name: &str, value: Option<impl std::fmt::Display>) -> String {
 }
 
 impl Operation {
-    /// The fields of its invocation, or of its completion.
+    /// Returns the JSON fields of the operation's invocation or, with `has_results`, its
+    /// completion.
     fn fields(&self, has_results: bool) -> String {
         let read = |value: Value| json(value.filter(|_| has_results));
         let (key, value) = match (self.function, &self.steps[..]) {
@@ -312,7 +316,7 @@ impl Operation {
 }
 
 impl Story {
-    /// The lines of its file.
+    /// Renders the scenario as a history in JSON lines.
     pub(super) fn lines(&self) -> String {
         let words = [
             (self.again, "at-least-once"),

@@ -1,10 +1,10 @@
-//! EDN's values as JSON's, so that two are equal exactly if Clojure says so.
+//! Converts between EDN and JSON so that two JSON texts are equal exactly if the values are equal
+//! in Clojure.
 //!
-//! Integers, strings, lists and vectors, booleans and nil are JSON's own. A keyword is the string
-//! with its colon, `":timed-out"`. What JSON lacks is an object of one field that says what it is:
-//! `{"set":[1,2]}`, `{"ratio":"1/2"}`; strings and maps that look like one of these are told in
-//! that way too, so that nothing collides. Tags are left out: an unknown tag means what it stands
-//! before.
+//! Integers, strings, lists, vectors, booleans and nil map to their JSON counterparts. A keyword
+//! becomes a string with its colon, `":timed-out"`. A type that JSON lacks becomes a one-field
+//! wrapper object, such as `{"set":[1,2]}` or `{"ratio":"1/2"}`. Strings and maps that look like
+//! one of these encodings are wrapped too, so that nothing collides. Tags are dropped.
 
 use std::collections::BTreeMap;
 
@@ -13,13 +13,13 @@ use serde_json::value::RawValue;
 
 use super::Form;
 
-/// The names of the objects that stand for what JSON lacks.
+/// Field names of the wrapper objects for the EDN types that JSON lacks.
 const KINDS: [&str; 11] = [
     "string", "keyword", "symbol", "char", "regex", "float", "decimal", "ratio", "set", "map",
     "nil",
 ];
 
-/// The JSON text of a form.
+/// Converts an EDN form to JSON text.
 pub(crate) fn json_of(form: &Form) -> String {
     let mut out = String::new();
     push(form, &mut out);
@@ -35,7 +35,7 @@ fn push(form: &Form, out: &mut String) {
         Form::Float(float) if float.is_finite() && float.fract() != 0.0 => {
             out.push_str(&format!("{float:?}"))
         }
-        // A whole one would be taken for an integer.
+        // Wrap whole floats, which would otherwise be mistaken for integers.
         Form::Float(float) if float.is_finite() => tagged("float", &format!("{float:?}"), out),
         Form::Float(float) => tagged("float", &float.to_string(), out),
         Form::Decimal(digits) => tagged("decimal", digits, out),
@@ -102,8 +102,8 @@ fn quoted(text: &str, out: &mut String) {
     out.push_str(&Value::from(text).to_string());
 }
 
-/// The JSON text of a feed's line with plain strings for its keywords. The values of events keep
-/// theirs, because they are compared with the values of operations.
+/// Converts the keywords in a feed line's JSON to plain strings. Event values keep their keywords,
+/// because they are compared with the values of operations.
 pub(crate) fn without_keywords(json: &str) -> String {
     fn plain(json: &mut Value) {
         match json {
@@ -126,7 +126,8 @@ pub(crate) fn without_keywords(json: &str) -> String {
     value.to_string()
 }
 
-/// The form that a JSON text stands for: the other way round. Numbers keep their digits.
+/// Converts JSON text back to an EDN form, the inverse of `form_to_json`. Numbers keep their
+/// digits.
 pub(crate) fn form_of(json: &str) -> Form {
     match json.as_bytes().first() {
         Some(b'[') => {
@@ -155,7 +156,7 @@ pub(crate) fn form_of(json: &str) -> Form {
         "false" => Form::Bool(false),
         number => reread(number)
             .filter(|form| matches!(form, Form::Integer(_) | Form::Big(_) | Form::Float(_)))
-            // What is no JSON at all (a lone surrogate in a string) is shown as it stands.
+            // Invalid JSON, such as a string with a lone surrogate, is kept verbatim.
             .unwrap_or_else(|| Form::Text(number.to_owned())),
     }
 }
@@ -172,7 +173,7 @@ fn object(fields: &BTreeMap<String, &RawValue>) -> Form {
     Form::Map(pairs.collect())
 }
 
-/// What an object of one field stands for, if it is one of ours.
+/// Decodes the wrapper object `{kind: json}`, or returns `None` if it is an ordinary object.
 fn of_kind(kind: &str, json: &str) -> Option<Form> {
     if (kind, json) == ("nil", "null") {
         return Some(Form::Nil);
@@ -205,7 +206,7 @@ fn of_kind(kind: &str, json: &str) -> Option<Form> {
             "NaN" => Form::Float(f64::NAN),
             number => reread(number).filter(|form| matches!(form, Form::Float(_)))?,
         },
-        // What stands in the text is checked by reading it as what it claims to be.
+        // Validate the text by parsing it as the type that it claims to be.
         "decimal" => reread(&format!("{}M", text()?))?,
         "ratio" | "symbol" => reread(&text()?)?,
         "regex" => reread(&format!("#\"{}\"", text()?))?,
@@ -214,7 +215,7 @@ fn of_kind(kind: &str, json: &str) -> Option<Form> {
     (json_of(&form) == format!("{{\"{kind}\":{json}}}")).then_some(form)
 }
 
-/// The one form that this text is.
+/// Parses `text` as exactly one EDN form.
 pub(crate) fn reread(text: &str) -> Option<Form> {
     let mut reader = super::reader::Reader::new(text.as_bytes(), 1);
     let super::reader::Item::Form(form) = reader.item(None, 0).ok()? else {
@@ -223,7 +224,7 @@ pub(crate) fn reread(text: &str) -> Option<Form> {
     matches!(reader.item(None, 0), Ok(super::reader::Item::End)).then_some(form)
 }
 
-/// Whether Clojure reads `:name` as one keyword.
+/// Returns whether Clojure reads `:name` as a single keyword.
 pub(crate) fn is_keyword(name: &str) -> bool {
     !name.is_empty()
         && name

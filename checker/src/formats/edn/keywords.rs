@@ -1,7 +1,7 @@
-//! A quick test that an EDN history has only the usual keywords, so that its first forms need not
+//! Tests cheaply whether an EDN history has only common keywords, so that its first forms need not
 //! be parsed twice.
 
-/// Whether a keyword is a known field, or a value that most histories have.
+/// Returns whether `keyword` is a known field name or a common value.
 fn is_usual(word: &[u8]) -> bool {
     match word.len() {
         1 => word == b"f",
@@ -13,17 +13,17 @@ fn is_usual(word: &[u8]) -> bool {
     }
 }
 
-/// No usual keyword is longer.
+/// No common keyword is longer than this.
 const USUAL_BYTES_MAX: usize = 10;
 
-/// Whether every keyword is a known field or a usual value, so that no field is unknown.
+/// Returns whether every keyword in `head` is common, which implies that no field is unknown.
 pub(crate) fn has_usual_keywords(head: &[u8]) -> bool {
     memchr::memchr_iter(b':', head).all(|place| {
         let rest = &head[place + 1..];
         let ends =
             |byte: &u8| matches!(byte, b' ' | b',' | b'\t' | b'\r' | b'\n' | b'}' | b')' | b']');
         let Some(end) = rest.iter().take(USUAL_BYTES_MAX + 1).position(ends) else {
-            // The last form may be cut.
+            // The last keyword may be truncated.
             return rest.len() <= USUAL_BYTES_MAX;
         };
         is_usual(&rest[..end])

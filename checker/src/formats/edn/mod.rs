@@ -1,10 +1,10 @@
-//! EDN, the notation of Jepsen's histories: read as a stream, told as JSON text, printed.
+//! Parses, converts and prints EDN, the notation of Jepsen's histories.
 //!
-//! [`reader`] turns bytes into [`Form`]s, [`operations`] turns the forms of a history into entries,
-//! [`json`] says which JSON value a form is, so that equal values are equal and different ones stay
-//! different, and `print` (the `Display` of a form) writes what Clojure reads. Source of the
-//! grammar: the edn-format specification, and what Clojure's `prn` emits beyond it (ratios, regular
-//! expressions, symbolic values, namespaced maps).
+//! [`reader`] parses a byte stream into [`EdnForm`]s, and [`operations`] turns a history's forms
+//! into entries. [`json`] converts forms to JSON in a way that preserves equality, and `print` (a
+//! form's `Display`) writes text that Clojure reads. The grammar is that of the edn-format
+//! specification, plus what Clojure's `prn` emits beyond it (ratios, regular expressions, symbolic
+//! values, namespaced maps).
 
 pub(super) mod json;
 pub(super) mod keywords;
@@ -13,22 +13,22 @@ mod print;
 pub(super) mod reader;
 pub(super) mod usual;
 
-/// A value of EDN.
+/// A parsed EDN value.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Form {
     Nil,
     Bool(bool),
     Integer(i64),
-    /// An integer past 64 bits, as its digits: `-123…`.
+    /// An integer that does not fit in `i64`, as its sign and digits.
     Big(String),
     Float(f64),
-    /// A number that keeps its digits: `1.50` of `1.50M`.
+    /// An exact decimal as written: `1.50` for `1.50M`.
     Decimal(String),
-    /// `1/2`.
+    /// A ratio as written, such as `1/2`.
     Ratio(String),
     Char(char),
     Text(String),
-    /// Without its colon.
+    /// A keyword, without its leading colon.
     Keyword(String),
     Symbol(String),
     Regex(String),
@@ -36,12 +36,12 @@ pub(super) enum Form {
     Vector(Vec<Form>),
     Set(Vec<Form>),
     Map(Vec<(Form, Form)>),
-    /// `#tag form`, records included: `#jepsen.history.Op{…}`.
+    /// A tagged element `#tag form`. This includes records such as `#jepsen.history.Op{…}`.
     Tagged(String, Box<Form>),
 }
 
 impl Form {
-    /// The form without its tags: what an unknown tag means is what it stands before.
+    /// Strips the outer tags. An unknown tag is treated as the form that it precedes.
     pub(super) fn untagged(self) -> Form {
         let mut form = self;
         while let Form::Tagged(_, inner) = form {
@@ -50,7 +50,7 @@ impl Form {
         form
     }
 
-    /// The items of a vector or list of two.
+    /// Returns the items of a two-element vector or list.
     pub(super) fn as_pair(&self) -> Option<(&Form, &Form)> {
         match self {
             Form::Vector(items) | Form::List(items) => match items.as_slice() {
@@ -61,7 +61,7 @@ impl Form {
         }
     }
 
-    /// The name of a keyword, symbol or string.
+    /// Returns the text of a keyword, symbol or string.
     pub(super) fn as_name(&self) -> Option<&str> {
         match self {
             Form::Keyword(name) | Form::Symbol(name) | Form::Text(name) => Some(name),

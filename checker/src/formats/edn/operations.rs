@@ -1,4 +1,4 @@
-//! An EDN history as entries: one vector or list of maps, or maps one after the other.
+//! Parses an EDN history, which is a vector or list of operation maps, or a bare sequence of them.
 
 use std::borrow::Cow;
 use std::io::BufRead;
@@ -15,18 +15,19 @@ use crate::history::error::{ReadError, ReadErrorKind};
 use crate::history::event::{EventType, Process};
 use crate::history::line::UNNAMED;
 
-/// Longest piece of the file in a message, in characters.
+/// Maximum length of a file excerpt in an error message, in characters.
 const SHOWN_CHARS_MAX: usize = 60;
 
-/// The history of a file.
+/// Reads an EDN history.
 ///
 /// # Errors
-/// With line, column and operation, if the source cannot be read, is no EDN or no history.
+/// If the source cannot be read, is not EDN or is not a history. The error gives the line, column
+/// and operation.
 pub(crate) fn read(source: impl BufRead, format: Format) -> Result<History, ReadError> {
     let mut reader = Reader::new(source, 1);
     let mut entries = Assembly::of(format);
     let mut nameless = Nameless::default();
-    // A mark of the byte order is no part of the text.
+    // Skip a UTF-8 byte order mark.
     if reader.peek()? == Some(0xef) {
         for byte in [0xef, 0xbb, 0xbf] {
             if reader.peek()? == Some(byte) {
@@ -70,8 +71,8 @@ enum Taken {
     End,
 }
 
-/// Gives a process to operations of a file that names none: an end belongs to the open operation of
-/// its function. With two of them open nobody can tell, and the missing name is an error.
+/// Assigns process IDs in a file that has none, by matching each completion to the pending
+/// operation with the same function. If that is ambiguous, the missing process is an error.
 #[derive(Default)]
 struct Nameless {
     open: Vec<(Form, i64)>,
@@ -142,7 +143,7 @@ fn take(
     Ok(Taken::Entry)
 }
 
-/// The JSON line of a change feed, if the form is one.
+/// Returns `form` as a JSON feed line if its `:type` is `:feed`.
 fn feed_line(form: &Form) -> Option<String> {
     let Form::Map(pairs) = form else { return None };
     let is_type = |(name, value): &(Form, Form)| {
@@ -173,7 +174,7 @@ pub(crate) fn entry(form: Form, line: u64, column: usize, place: u64) -> Result<
     };
     let mut seen: Vec<String> = Vec::with_capacity(pairs.len());
     for (key, value) in pairs {
-        // Keys of another kind than keywords are kept under their text.
+        // Keys other than keywords are stored under their printed form.
         let name = match key {
             Form::Keyword(name) => name,
             other => other.to_string(),
@@ -210,10 +211,10 @@ pub(crate) fn entry(form: Form, line: u64, column: usize, place: u64) -> Result<
     Ok(entry)
 }
 
-/// Some programs write whole numbers as fractions.
+/// Converts a whole float to an integer, since some programs write integers as floats.
 fn whole(value: &Form) -> Cow<'_, Form> {
     match value {
-        // Past this not every integer has a fraction of its own.
+        // From 2^53 on, a float cannot represent every integer.
         Form::Float(number) if number.fract() == 0.0 && number.abs() < (1_u64 << 53) as f64 => {
             Cow::Owned(Form::Integer(*number as i64))
         }
@@ -233,7 +234,7 @@ fn index(value: &Form) -> Result<Option<u64>, String> {
     }
 }
 
-/// A time below 0 is Jepsen's way of having none.
+/// Parses `:time`. Jepsen uses a negative time to mean that there is none.
 fn time_ns(value: &Form) -> Result<Option<u64>, String> {
     match &*whole(value) {
         Form::Nil => Ok(None),
@@ -245,7 +246,7 @@ fn time_ns(value: &Form) -> Result<Option<u64>, String> {
     }
 }
 
-/// What an operation's `:type` says.
+/// Parses an operation's `:type`.
 pub(crate) fn kind(value: &Form) -> Result<EventType, String> {
     match value.as_name() {
         Some("invoke") => Ok(EventType::Invoke),
@@ -275,7 +276,7 @@ fn process(value: &Form) -> Result<Process, String> {
     }
 }
 
-/// The name of what an operation does; one that is no keyword (`[:foo :start]`) is told as JSON.
+/// Returns the name of an `:f`. A compound value such as `[:foo :start]` is rendered as JSON.
 fn function(value: &Form) -> String {
     match value.as_name() {
         Some(name) => name.to_owned(),

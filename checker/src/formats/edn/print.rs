@@ -1,4 +1,4 @@
-//! Forms as text that Clojure, and our own reader, read as the same forms.
+//! Prints EDN forms as text that Clojure and Squall's reader both parse back to the same forms.
 
 use std::fmt::{self, Display, Formatter, Write};
 
@@ -10,8 +10,8 @@ impl Display for Form {
             Form::Nil => f.write_str("nil"),
             Form::Bool(truth) => write!(f, "{truth}"),
             Form::Integer(integer) => write!(f, "{integer}"),
-            // Java's long ends at 63 bits; past it only the N makes it a number that every reader
-            // takes.
+            // An integer that exceeds Java's `long` needs the `N` suffix for every reader to accept
+            // it.
             Form::Big(digits) => write!(f, "{digits}N"),
             Form::Float(float) if float.is_nan() => f.write_str("##NaN"),
             Form::Float(float) if float.is_infinite() => {
@@ -48,7 +48,7 @@ fn sequence(f: &mut Formatter<'_>, open: &str, items: &[Form], close: &str) -> f
     f.write_str(close)
 }
 
-/// A string. Line ends are escaped: an operation is one line.
+/// Writes a string literal. Newlines are escaped so that each operation stays on one line.
 fn quoted(text: &str, f: &mut Formatter<'_>) -> fmt::Result {
     f.write_char('"')?;
     for character in text.chars() {

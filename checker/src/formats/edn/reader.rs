@@ -1,7 +1,7 @@
-//! Bytes into forms, one form at a time, with line and column for whatever is no EDN.
+//! Parses a byte stream into EDN forms, one at a time, reporting errors with line and column.
 //!
-//! Nothing is trusted: nesting and the size of a form are bounded before they are stored, and every
-//! byte is read once.
+//! The input is untrusted: a form's nesting depth and size are limited before it is stored, and
+//! every byte is read once.
 
 use std::io::BufRead;
 
@@ -13,47 +13,46 @@ use crate::history::read::LINE_BYTES_MAX;
 mod text;
 mod token;
 
-/// Deepest nesting, of tags and discards too: far past what histories have, and far below what a
-/// thread's stack holds.
+/// Maximum nesting depth, counting tags and discards. It is far more than histories need, and far
+/// less than a thread's stack holds.
 pub(crate) const DEPTH_MAX: usize = 50;
 
-/// Longest piece of the file in a message, in characters.
+/// Maximum length of a file excerpt in an error message, in characters.
 const SHOWN_CHARS_MAX: usize = 60;
 
-/// Reads forms from a source of bytes.
+/// A streaming EDN parser.
 pub(crate) struct Reader<R> {
     source: R,
     /// The line of the next byte, counted from 1.
     pub(crate) line: u64,
     /// The column of the next byte, counted from 1.
     pub(crate) column: usize,
-    /// How many operations were read before this one, for messages; `None` while there are none to
-    /// count.
+    /// Index of the current operation, for error messages. `None` before any are counted.
     pub(crate) operation: Option<u64>,
-    /// How many bytes the current form may still have.
+    /// Remaining size allowance of the current form, in bytes.
     left: usize,
 }
 
-/// What stands next.
+/// The next element of an EDN stream.
 pub(crate) enum Item {
     Form(Form),
-    /// The closing bracket that was asked for.
+    /// The expected closing bracket.
     Close,
     End,
 }
 
 impl<R: BufRead> Reader<R> {
-    /// A reader at the begin of a source whose first line has this number.
+    /// Creates a reader for a source whose first line has the number `line`.
     pub(crate) fn new(source: R, line: u64) -> Reader<R> {
         Reader { source, line, column: 1, operation: None, left: LINE_BYTES_MAX }
     }
 
-    /// Begins to count the size of a new form.
+    /// Resets the size limit for a new top-level form.
     pub(crate) fn renew_bound(&mut self) {
         self.left = LINE_BYTES_MAX;
     }
 
-    /// An error at the next byte.
+    /// Creates an error located at the next byte.
     pub(crate) fn error(&self, kind: ReadErrorKind) -> ReadError {
         self.error_at((self.line, self.column), kind)
     }
@@ -70,7 +69,7 @@ impl<R: BufRead> Reader<R> {
         self.error_at(place, ReadErrorKind::Edn(message.into()))
     }
 
-    /// The next byte, which stays where it is.
+    /// Returns the next byte without consuming it.
     pub(crate) fn peek(&mut self) -> Result<Option<u8>, ReadError> {
         loop {
             match self.source.fill_buf() {
@@ -88,7 +87,7 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
-    /// Steps over the byte that was peeked at.
+    /// Consumes `byte`, which was just peeked, and updates the position and the size allowance.
     pub(crate) fn bump(&mut self, byte: u8) -> Result<(), ReadError> {
         self.left = match self.left.checked_sub(1) {
             Some(left) => left,
@@ -106,19 +105,20 @@ impl<R: BufRead> Reader<R> {
         Ok(())
     }
 
-    /// The bytes that are at hand.
+    /// Returns the buffered bytes without consuming them.
     pub(crate) fn at_hand(&mut self) -> &[u8] {
-        // What cannot be read is an error when the next byte is asked for.
+        // Ignore I/O errors here; the next `peek` reports them.
         self.source.fill_buf().unwrap_or_default()
     }
 
-    /// Steps over bytes at hand that have no line end among them.
+    /// Consumes `n_bytes` buffered bytes, which must not contain a newline.
     pub(crate) fn step_over(&mut self, bytes: usize) {
         self.source.consume(bytes);
         self.column += bytes;
     }
 
-    /// Steps over white space, commas and comments. They have no bound: nothing of them is kept.
+    /// Skips white space, commas and comments, and peeks at the next byte. Skipped bytes are not
+    /// stored, so they do not count towards the size limit.
     pub(crate) fn skip_blank(&mut self) -> Result<Option<u8>, ReadError> {
         let left = self.left;
         let mut comment = false;
@@ -135,7 +135,7 @@ impl<R: BufRead> Reader<R> {
         Ok(None)
     }
 
-    /// The next form, the bracket that closes what it stands in, or the end.
+    /// Reads the next form, the closing bracket `closer`, or the end of the file.
     pub(crate) fn item(&mut self, closer: Option<u8>, depth: usize) -> Result<Item, ReadError> {
         loop {
             let Some(byte) = self.skip_blank()? else { return Ok(Item::End) };
@@ -152,7 +152,7 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
-    /// The form that must stand next.
+    /// Reads a mandatory form. `after` names the preceding syntax for the error message.
     fn required(&mut self, after: &str, depth: usize) -> Result<Form, ReadError> {
         match self.item(None, depth)? {
             Item::Form(form) => Ok(form),
@@ -162,7 +162,7 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
-    /// The form that begins with `byte`; `None` if it was discarded.
+    /// Reads the form that starts with `byte`. Returns `None` if `#_` discards it.
     fn form(&mut self, byte: u8, depth: usize) -> Result<Option<Form>, ReadError> {
         let place = (self.line, self.column);
         Ok(Some(match byte {
@@ -226,7 +226,7 @@ impl<R: BufRead> Reader<R> {
         Ok(pairs)
     }
 
-    /// What follows a `#`.
+    /// Reads the form after a `#` dispatch character.
     fn dispatch(&mut self, place: (u64, usize), depth: usize) -> Result<Option<Form>, ReadError> {
         let Some(byte) = self.peek()? else {
             return Err(self.edn("unexpected end of file after `#`"));
@@ -278,7 +278,7 @@ impl<R: BufRead> Reader<R> {
         }))
     }
 
-    /// `#:ns{:a 1}`, which is `{:ns/a 1}`; `:_/a` stays `:a`.
+    /// Reads `#:ns{:a 1}` as `{:ns/a 1}`. The key `:_/a` becomes `:a`.
     fn namespaced_map(&mut self, place: (u64, usize), depth: usize) -> Result<Form, ReadError> {
         let namespace = self.token()?;
         let namespace = namespace.trim_start_matches(':');
@@ -307,7 +307,7 @@ fn is_blank(byte: u8) -> bool {
     matches!(byte, b' ' | b',' | b'\t'..=b'\r' | 0x1c..=0x1f)
 }
 
-/// Whether a token ends before this byte.
+/// Returns whether `byte` ends the token before it.
 fn is_delimiter(byte: u8) -> bool {
     is_blank(byte)
         || matches!(

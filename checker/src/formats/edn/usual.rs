@@ -1,14 +1,14 @@
-//! An operation of the usual spelling, read by hand: `{:process 0, :type :invoke, :f :read, :value
-//! nil, :time 12, :index 3}`.
+//! Parses simple EDN operation maps without building forms, such as `{:process 0, :type :invoke, :f
+//! :read, :value nil}`.
 //!
-//! Whatever is spelled otherwise is answered with `None` and left to the reader of forms, whose
-//! word is law: a test holds that both say the same of every operation that is read here.
+//! Any other input yields `None` and falls back to the general reader, which is the reference. A
+//! test checks that both agree on every operation that the fast path accepts.
 
 use crate::history::event::EventType;
 use crate::history::values::{ValueId, ValueTable};
 use crate::scanner;
 
-/// What such an operation says.
+/// The fields of an EDN operation that the fast path parsed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::formats) struct Usual<'a> {
     pub(in crate::formats) index: Option<u64>,
@@ -18,16 +18,16 @@ pub(in crate::formats) struct Usual<'a> {
     pub(in crate::formats) f: &'a str,
     /// The name of its key, as [`name_of`](crate::formats::keys::name_of) has it.
     pub(in crate::formats) key: Option<&'a str>,
-    /// `None` if there is none.
+    /// The interned value, or `None` if the map has no `:value`.
     pub(in crate::formats) value: Option<ValueId>,
 }
 
-/// Deepest nesting of a value.
+/// Maximum nesting depth of a value on the fast path.
 const DEPTH_MAX: usize = 4;
 
 impl Usual<'_> {
-    /// The operation that these bytes begin with, and how many of them it takes; there is no line
-    /// end among them. Values are looked up in the table, and added to it.
+    /// Parses the operation at the start of `bytes` and returns it with its length, which spans no
+    /// newline. Its value is interned in `values`.
     pub(in crate::formats) fn parse<'a>(
         bytes: &'a [u8],
         values: &mut ValueTable,
@@ -43,7 +43,7 @@ impl Usual<'_> {
             }
             let field = cursor.keyword()?;
             cursor.skip_blank();
-            // A field that stands twice is an error, which the other reader names.
+            // A duplicate field is an error, which the general reader reports.
             match field {
                 b"index" if index.is_none() => index = Some(cursor.number()?),
                 b"time" if time_ns.is_none() => time_ns = Some(cursor.number()?),
@@ -64,7 +64,7 @@ impl Usual<'_> {
             }
         }
         let f = std::str::from_utf8(f?).ok()?;
-        // Why a compare-and-set failed decides what it says.
+        // The meaning of a failed compare-and-set depends on its error, so use the slow path.
         if kind? == EventType::Fail && f == "cas" {
             return None;
         }
@@ -85,7 +85,7 @@ impl<'a> Cursor<'a> {
         self.0.take_while(|byte| matches!(byte, b' ' | b','));
     }
 
-    /// Whether a token ends here.
+    /// Succeeds if the next byte ends a token.
     fn at_end(&self) -> Option<()> {
         matches!(self.0.peek()?, b' ' | b',' | b'}' | b']').then_some(())
     }
@@ -99,7 +99,7 @@ impl<'a> Cursor<'a> {
         self.0.number().filter(|_| self.at_end().is_some())
     }
 
-    /// A text without escapes, with its quotes: so it is JSON as well.
+    /// Parses a string without escapes and returns it with its quotes, which makes it valid JSON.
     fn text(&mut self) -> Option<&'a str> {
         let rest = self.0.rest();
         self.byte(b'"')?;
@@ -110,8 +110,8 @@ impl<'a> Cursor<'a> {
         std::str::from_utf8(&rest[..text.len() + 2]).ok()
     }
 
-    /// A key whose name is how it is spelled: a number, or a text that looks like a number or a
-    /// keyword and so keeps its quotes.
+    /// Parses a key whose name equals its source text: a number, or a string that keeps its quotes
+    /// because it looks like a number or a keyword.
     fn key(&mut self) -> Option<&'a str> {
         if self.0.peek()? != b'"' {
             let rest = self.0.rest();
@@ -157,7 +157,7 @@ mod tests {
     use crate::formats::edn::{Form, json::json_of};
     use crate::formats::keys::name_of;
 
-    /// The fields of an operation as the reader of forms has them.
+    /// Returns the fields of an operation as the general reader parses them.
     fn slowly(text: &str) -> Vec<(String, String)> {
         let Item::Form(Form::Map(pairs)) =
             Reader::new(text.as_bytes(), 1).item(None, 0).unwrap_or(Item::End)

@@ -1,4 +1,4 @@
-//! What a request did to which keys, as rows of one operation each.
+//! Translates etcd requests into reads and writes of keys, as rows of one operation each.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,19 +6,19 @@ use serde_json::{Value, json};
 
 use super::record::{Condition, Found, Range, Record, Step, Txn};
 
-/// What only the whole file says.
+/// Translates etcd requests, using facts that a first pass collects from the whole file.
 pub(super) struct Facts {
-    /// Every key, for ranges that found some missing.
+    /// All keys in the file, so that a range read can report the absent ones.
     keys: BTreeSet<String>,
-    /// What a key held since a revision.
+    /// The value written to each (key, revision).
     values: BTreeMap<(String, i64), Value>,
-    /// What was put with a lease.
+    /// The (key, JSON value) pairs that were put with each lease.
     leased: BTreeMap<i64, BTreeSet<(String, String)>>,
-    /// A client that nobody is.
+    /// The next unused client ID, for the synthetic operations of revoked leases.
     next_client: u64,
 }
 
-/// What is left out, and how often.
+/// Counts of the etcd requests that are not checked, or only in part.
 #[derive(Default)]
 pub(super) struct Counts {
     failed_reads: usize,
@@ -28,7 +28,7 @@ pub(super) struct Counts {
     leases: usize,
 }
 
-/// One step of a request.
+/// A read or write of one key within an etcd request.
 enum Move {
     Read(String, Value),
     Write(String, Value),
@@ -96,7 +96,7 @@ impl Facts {
         }
     }
 
-    /// What a request did, as lines of one operation each.
+    /// Translates one request into rows of one operation each.
     pub(super) fn rows(&mut self, record: &Record, counts: &mut Counts) -> Vec<Value> {
         let (input, output) = (&record.input, &record.output);
         let is_known = output.error.is_empty() && !output.persisted;
@@ -106,8 +106,8 @@ impl Facts {
                     counts.failed_reads += 1;
                     return Vec::new();
                 }
-                // The answer may give the revision that was asked for as the latest, so nobody
-                // knows what came after it.
+                // The response may echo the requested revision as the latest, so the current state
+                // is unknown.
                 if range.revision != 0 {
                     counts.old_reads += 1;
                     return Vec::new();
@@ -118,7 +118,7 @@ impl Facts {
                 }
             }
             ("txn", _, Some(txn), _) => self.txn(record, txn, is_known, counts),
-            // They change no key, and say nothing of one.
+            // These requests neither change nor observe any key.
             ("leaseGrant" | "defragment" | "compact", ..) => Vec::new(),
             ("leaseRevoke", _, _, Some(lease)) => {
                 let leased = self.leased.get(&lease.id).cloned().unwrap_or_default();
@@ -160,8 +160,8 @@ impl Facts {
         let writes = |steps: &[Step]| steps.iter().filter_map(written).collect::<Vec<Move>>();
         let result = match &record.output.txn {
             Some(result) if is_known => result,
-            // What may have happened may have happened without its condition too: that allows more,
-            // never less.
+            // Drop the condition of an indeterminate transaction. That only allows more histories,
+            // so it causes no false positives.
             _ => {
                 let (done, otherwise) = (writes(on_success), writes(on_failure));
                 return match (done.is_empty(), otherwise.is_empty()) {
@@ -197,8 +197,8 @@ impl Facts {
         row(record, moves)
     }
 
-    /// What a condition that held says of its key; `None` if the file does not tell what the key
-    /// held then.
+    /// Returns the read that a satisfied condition implies, or `None` if the file does not show the
+    /// key's value at that revision.
     fn expected(&self, condition: &Condition) -> Option<Move> {
         let value = match (condition.expected_revision, condition.expected_version) {
             (0, 0) => Value::Null,
@@ -208,14 +208,14 @@ impl Facts {
         Some(Move::Read(condition.key.clone(), value))
     }
 
-    /// What a range says of every key in it.
+    /// Returns the reads that a range response implies for every key in the range.
     fn seen(&self, range: &Range, found: &Found, counts: &mut Counts) -> Vec<Move> {
         let pairs = found.pairs.as_deref().unwrap_or_default();
         let held = |key: &str| pairs.iter().find(|pair| pair.key == key);
         let read = |key: &String| {
             Move::Read(key.clone(), held(key).map_or(Value::Null, |pair| pair.value.json()))
         };
-        // Past the limit nothing is said.
+        // Keys past the response's limit are not observed.
         let last = pairs.last().map(|pair| &pair.key).filter(|_| found.count > pairs.len());
         let is_within = |key: &&String| {
             let is_before_end = range.end == "\0" || **key < range.end;
@@ -225,8 +225,7 @@ impl Facts {
                 **key >= range.start && is_before_end && last.is_none_or(|last| *key <= last)
             }
         };
-        // Which keys there are says of each whether it is missing, and nothing of what the others
-        // hold.
+        // A keys-only response shows which keys are absent, but not the values of the others.
         let says = |key: &&String| !range.keys_only || held(key).is_none();
         counts.keys_only += usize::from(range.keys_only);
         if range.end.is_empty() && !self.keys.contains(&range.start) {
@@ -236,7 +235,7 @@ impl Facts {
     }
 }
 
-/// The steps of transactions that are known.
+/// The supported types of operation within an etcd transaction.
 const KINDS: [&str; 3] = ["range-operation", "put-operation", "delete-operation"];
 
 fn key_of(step: &Step) -> &str {
@@ -255,7 +254,8 @@ fn written(step: &Step) -> Option<Move> {
     }
 }
 
-/// An operation that no register has: it makes its key unknown, or every key.
+/// Returns a row that no register model supports, which makes the verdict unknown for `key`, or for
+/// every key if it is `None`.
 fn foreign(record: &Record, f: &str, key: Option<&str>) -> Value {
     let mut row = json!({ "proc": record.client_id, "f": f, "arg": null, "res": null, "inv": record.call, "ret": record.returned });
     if let Some(key) = key {
@@ -264,7 +264,7 @@ fn foreign(record: &Record, f: &str, key: Option<&str>) -> Value {
     row
 }
 
-/// The row of what happened in one step.
+/// Returns the row for accesses that happened atomically: a read, write, `cas` or `txn`.
 fn row(record: &Record, moves: Vec<Move>) -> Vec<Value> {
     let (f, key, argument, result) = match &moves[..] {
         [] => return Vec::new(),
@@ -291,7 +291,7 @@ fn row(record: &Record, moves: Vec<Move>) -> Vec<Value> {
     vec![row]
 }
 
-/// The row of writes that may have happened.
+/// Returns the row for writes whose outcome is indeterminate.
 fn row_of_unknown(record: &Record, writes: Vec<Move>) -> Vec<Value> {
     let mut rows = row(record, writes);
     for row in &mut rows {
@@ -302,7 +302,7 @@ fn row_of_unknown(record: &Record, writes: Vec<Move>) -> Vec<Value> {
 }
 
 impl Counts {
-    /// What the user should know of what was left out.
+    /// Returns a note for the user on each kind of omission that occurred.
     pub(super) fn notes(&self) -> Vec<String> {
         let said = [
             (self.failed_reads, "reads failed, so they were not checked"),

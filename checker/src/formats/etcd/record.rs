@@ -1,7 +1,7 @@
-//! One operation as etcd's robustness tests save it: Go's JSON of `porcupine.Operation`, with
-//! requests and responses of `tests/robustness/model`.
+//! Deserialises the operations that etcd's robustness tests save: Go's JSON for
+//! `porcupine.Operation`, with the requests and responses of `tests/robustness/model`.
 //!
-//! Go leaves out an empty `Value` and a `Hash` of 0, so both missing is the empty text.
+//! Go omits an empty `Value` and a `Hash` of 0, so a value with neither is the empty string.
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -37,14 +37,14 @@ pub(super) struct Lease {
     pub(super) id: i64,
 }
 
-/// The keys from `start` up to `end`; `start` alone if there is no end.
+/// A read of the keys in `start..end`, or of `start` alone if `end` is empty.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct Range {
     pub(super) start: String,
     pub(super) end: String,
     pub(super) keys_only: bool,
-    /// 0 asks for the latest.
+    /// The revision to read at; 0 means the latest.
     pub(super) revision: i64,
 }
 
@@ -56,7 +56,7 @@ pub(super) struct Txn {
     pub(super) operations_on_failure: Option<Vec<Step>>,
 }
 
-/// That a key was last changed at a revision, or has a version; 0 is a missing key.
+/// A transaction's condition on a key's last revision or version. 0 means that the key is absent.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Condition {
@@ -102,12 +102,12 @@ pub(super) struct Response {
     pub(super) txn: Option<TxnResult>,
     #[serde(default)]
     pub(super) range: Option<Found>,
-    /// The store's latest revision when it answered.
+    /// The store's latest revision at the time of the response.
     #[serde(default)]
     pub(super) revision: i64,
     #[serde(default)]
     pub(super) client_error: String,
-    /// Whether it is known to have happened although no answer came.
+    /// Whether the request is known to have taken effect although no response arrived.
     #[serde(default)]
     pub(super) persisted: bool,
     #[serde(default)]
@@ -121,13 +121,13 @@ pub(super) struct TxnResult {
     pub(super) results: Option<Vec<Found>>,
 }
 
-/// What a range held.
+/// The key-value pairs that a range read returned.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Found {
     #[serde(rename = "KVs")]
     pub(super) pairs: Option<Vec<Pair>>,
-    /// How many keys there are, those past the limit too.
+    /// Number of keys in the range, including those past the limit.
     #[serde(rename = "Count")]
     pub(super) count: usize,
 }
@@ -142,7 +142,7 @@ pub(super) struct Pair {
     pub(super) mod_revision: i64,
 }
 
-/// A value, or the hash of one that is long.
+/// An etcd value, or its hash if it is long.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct Text {
@@ -150,11 +150,11 @@ pub(super) struct Text {
     hash: u32,
 }
 
-/// From this length on responses have the hash of a value, and requests may have the value itself.
+/// Length from which responses carry only a value's hash, while requests may carry the value.
 const HASHED_BYTES: usize = 20;
 
 impl Text {
-    /// The value as JSON; the same for a long value and for its hash.
+    /// Returns the value as JSON. A long value and its hash give the same result.
     pub(super) fn json(&self) -> Value {
         if self.value.len() < HASHED_BYTES && self.hash == 0 {
             return self.value.as_str().into();

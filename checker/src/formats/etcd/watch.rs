@@ -1,4 +1,4 @@
-//! Watches as etcd's robustness tests save them, `watch.json`, as lines of feeds.
+//! Imports the watches that etcd's robustness tests save in `watch.json` as change feeds.
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::record::Text;
 use crate::history::feeds::Feeds;
 
-/// One watch with all that came.
+/// One etcd watch request with all of its responses.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Watch {
@@ -19,7 +19,7 @@ pub(super) struct Watch {
 #[derive(Default)]
 struct Request {
     key: String,
-    /// 0 asks for what comes next.
+    /// The start revision; 0 means the next change.
     revision: i64,
     with_prefix: bool,
 }
@@ -32,7 +32,7 @@ struct Response {
     #[serde(default)]
     is_progress_notify: bool,
     revision: i64,
-    /// Nanoseconds on the clock of the operations.
+    /// Arrival time in nanoseconds, on the same clock as the operations.
     time: u64,
 }
 
@@ -55,7 +55,7 @@ impl Event {
 }
 
 impl Watch {
-    /// Adds the watch of this number, which ends on this line of the file.
+    /// Adds this watch to `feeds` as process `watch {number}`, attributing all its items to `line`.
     pub(super) fn add_to(&self, feeds: &mut Feeds, number: usize, line: u64) {
         let mut say = |time: u64, fields: Value| {
             let mut said =
@@ -72,7 +72,7 @@ impl Watch {
         let name = if *with_prefix { "prefix" } else { "key" };
         let from = (*revision > 0).then_some(*revision);
         say(began, json!({ "f": "watch", name: key, "from": from }));
-        // What came first shows that it was open; when it was opened nobody says.
+        // The file has no opening time, but the watch must have been open at its first response.
         if self.responses.iter().flatten().next().is_some() {
             say(began, json!({ "opened": {} }));
         }

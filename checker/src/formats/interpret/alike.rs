@@ -1,9 +1,10 @@
-//! One number in two spellings: `"1"` where 1 was written, 1 where `"1"` was, `1.0` beside `1`.
+//! Detects values that are written in one encoding and read in another: `"1"` for 1, 1 for `"1"`,
+//! or `1.0` for `1`.
 //!
-//! Some clients return every value as text, others make numbers of what was text in the request, and
-//! some tools print whole numbers as fractions. Then
-//! the store is right and the record is not. Others tell the two apart, as Clojure's `=` does. The
-//! file cannot say which it is, so both readings count.
+//! Some clients return every value as a string, others turn strings into numbers, and some tools
+//! print integers as floats. In those cases the store is correct and the record is misleading.
+//! Other systems distinguish the encodings, as Clojure's `=` does. The file cannot show which
+//! applies, so both interpretations are checked.
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
@@ -18,17 +19,17 @@ use crate::history::value_text::number_of;
 use crate::history::values::{Entry, ValueId};
 use crate::scanner::text_length;
 
-/// Whether two spellings are one value.
+/// Whether different encodings of a value, such as `1` and `"1"`, are equal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Spellings {
-    /// Each spelling is a value.
+    /// Each encoding is a distinct value.
     Exact,
-    /// `1`, `1.0` and `"1"` are one, and `[1]` or `{"value":1}` is too where all reads return that.
+    /// `1`, `1.0` and `"1"` are equal. So are `[1]` or `{"value":1}`, if all reads are wrapped so.
     Alike,
 }
 
 impl Spellings {
-    /// What a user types.
+    /// Returns the command-line option that selects this variant.
     pub(crate) fn flag(self) -> &'static str {
         match self {
             Spellings::Exact => "--values exact",
@@ -37,16 +38,16 @@ impl Spellings {
     }
 }
 
-/// A history in which the spelling of values says nothing.
+/// A copy of a history in which all encodings of a value have been made equal.
 pub(super) struct Other {
     pub(super) history: History,
-    /// What to tell the user.
+    /// Explanation of the encoding mismatch for the user.
     pub(super) told: String,
-    /// Whether no read makes sense in the spelling of the file.
+    /// Whether this interpretation is more likely, because no read fits the exact encoding.
     pub(super) is_likelier: bool,
 }
 
-/// The other reading of a history, where it has two.
+/// Returns the history with normalised encodings, if reads or feed events suggest a mismatch.
 pub(super) fn other_reading(history: &History) -> Option<Other> {
     let other = other_reading_of_operations(history);
     let respelled = events::respelled(other.as_ref().map_or(history, |other| &other.history));
@@ -65,7 +66,7 @@ fn other_reading_of_operations(history: &History) -> Option<Other> {
         (None, Some(told)) => Some(Other { history: alike(history), told, is_likelier: false }),
         (Some((opened, told)), spelled) => {
             let history = if spelled.is_some() { alike(&opened) } else { opened };
-            // A reading in which every read returns nothing explains less than the file's own.
+            // If unwrapping leaves every read empty, the exact encoding is the better explanation.
             let has_value = |operation: &Operation| {
                 let seen = operation.observed().filter(|_| operation.outcome == Outcome::Ok);
                 operation.f != Function::Write && seen.is_some_and(|seen| seen != ValueId::NULL)
@@ -76,14 +77,14 @@ fn other_reading_of_operations(history: &History) -> Option<Other> {
     }
 }
 
-/// Which parts of a transaction are looked at.
+/// Selects the reads or the writes of a transaction.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Each {
     Read,
     Write,
 }
 
-/// The values of an operation, those of a transaction one by one.
+/// Calls `visit` with `value`, or with the value of each selected micro-operation of a transaction.
 fn each_value(history: &History, value: ValueId, each: Each, take: &mut dyn FnMut(&str)) {
     let text = history.value(value);
     let is_wanted =
@@ -94,7 +95,7 @@ fn each_value(history: &History, value: ValueId, each: Each, take: &mut dyn FnMu
     }
 }
 
-/// Whether a stored value may hold a number or a truth value between quotes: few histories do.
+/// Returns whether an interned value may contain a quoted number or boolean, which is rare.
 fn has_number_as_text(entry: &Entry) -> bool {
     let Entry::Text(text) = entry else { return false };
     let bytes = text.as_bytes();
@@ -106,15 +107,15 @@ fn has_number_as_text(entry: &Entry) -> bool {
     memchr::memchr_iter(b'"', bytes).any(is_begin)
 }
 
-/// What to say of the first read that returned a written value in another spelling. If texts of
-/// numbers were written and read as such, the store tells them from numbers.
+/// Describes the first read that returned a written value in another encoding. Returns `None` if
+/// quoted numbers also round-trip unchanged, since the store then preserves types.
 fn differing(history: &History) -> Option<String> {
     if !history.values.entries().iter().any(has_number_as_text) {
         return None;
     }
     let mut written: FxHashSet<String> = FxHashSet::default();
     for operation in &history.operations {
-        // A transaction that ended says again what it wrote.
+        // A completed transaction repeats its writes in its result.
         let is_told = operation.outcome == Outcome::Ok && history.function(operation) == TXN;
         let told = operation.observed().filter(|_| is_told).unwrap_or(operation.argument);
         each_value(history, told, Each::Write, &mut |text| {
@@ -142,7 +143,7 @@ fn differing(history: &History) -> Option<String> {
                     Some(number) => written.get(number).map(String::as_str),
                     None => texts.get(item).copied(),
                 };
-                // Nobody writes what a counter shows.
+                // A counter's value is a sum, so it need not match any written value.
                 if are_counters && number.is_some_and(|number| number.parse::<i64>().is_ok()) {
                     let line = operation.complete_line().unwrap_or_default();
                     found.get_or_insert_with(|| {
@@ -160,7 +161,7 @@ fn differing(history: &History) -> Option<String> {
     found.filter(|_| !is_text)
 }
 
-/// Whether all that happens are additions, and no read shows a list of what was added.
+/// Returns whether the history has only counter operations, and no read returns a collection.
 fn are_counters(history: &History) -> bool {
     let is_list = |operation: &Operation| {
         let seen = operation.observed().filter(|_| operation.f == Function::Read);
@@ -171,7 +172,7 @@ fn are_counters(history: &History) -> bool {
         && !history.operations.iter().any(is_list)
 }
 
-/// What the user is told of a value that was written, and returned in another spelling.
+/// Describes a value that was written as `written` and returned as `item` on `line`.
 pub(crate) fn told(written: &str, line: u64, item: &str) -> String {
     let both = format!("{written} was written, but line {line} has");
     match item.strip_suffix(".0\"") {
@@ -183,7 +184,7 @@ pub(crate) fn told(written: &str, line: u64, item: &str) -> String {
     }
 }
 
-/// The parts of a value that are no lists or maps, as JSON text.
+/// Calls `visit` with the JSON text of each scalar within `text`.
 fn items(text: &str, take: &mut dyn FnMut(&str)) {
     let mut rest = text;
     while let Some(begin) = rest.find(|c: char| !"[]{},: ".contains(c)) {
@@ -201,7 +202,7 @@ fn items(text: &str, take: &mut dyn FnMut(&str)) {
 /// How [`json`](crate::formats::edn::json) tells a fraction that is whole.
 const FRACTION: &str = "{\"float\":\"";
 
-/// The value with fractions that are whole as integers.
+/// Replaces each whole float in `text` with the equal integer.
 fn with_integers(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
@@ -218,7 +219,7 @@ fn with_integers(text: &str) -> String {
     out + rest
 }
 
-/// Takes fractions that are whole for integers, unless the same integer stands in the file too.
+/// Converts whole floats to integers, unless the file also contains one of those integers.
 pub(super) fn settle_fractions(history: &mut History) {
     let is_fraction = |entry: &Entry| matches!(entry, Entry::Text(text) if text.contains(FRACTION));
     if !history.values.entries().iter().any(is_fraction) {
@@ -240,7 +241,7 @@ pub(super) fn settle_fractions(history: &mut History) {
     }
 }
 
-/// The value with every number spelled in one way.
+/// Returns `text` with whole floats, quoted numbers and quoted booleans in their bare form.
 pub(super) fn plain(text: &str) -> String {
     let text = &with_integers(text);
     let mut out = String::with_capacity(text.len());
@@ -250,7 +251,7 @@ pub(super) fn plain(text: &str) -> String {
         let item = &rest[begin..begin + length];
         let behind = &rest[begin + length..];
         out.push_str(&rest[..begin]);
-        // The name of a field stays a text.
+        // Field names must remain strings.
         let is_name = behind.trim_start().starts_with(':');
         out.push_str(number_of(item).filter(|_| !is_name).unwrap_or(item));
         rest = behind;
@@ -262,7 +263,7 @@ fn alike(history: &History) -> History {
     rewritten_by(history, plain)
 }
 
-/// The history with each value changed so.
+/// Returns a copy of the history with `transform` applied to the JSON text of each value.
 fn rewritten_by(history: &History, plain: impl Fn(&str) -> String) -> History {
     let mut history = history.clone();
     let mut known: FxHashMap<ValueId, ValueId> = FxHashMap::default();

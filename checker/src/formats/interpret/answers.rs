@@ -1,9 +1,9 @@
-//! What the completion of a change returned: `false` for a refused one, or the value that was
-//! found.
+//! Interprets the results of mutating operations, such as `false` for a rejection, or the previous
+//! value.
 //!
-//! A recorder may write `ok` as soon as the store has answered, whatever the answer was. A lock or
-//! a compare-and-set that was refused changed nothing, and a refusal alone proves nothing about the
-//! state: a try-lock may time out on a free lock.
+//! A recorder may log `ok` for any response from the store, even a rejection. A rejected lock or
+//! compare-and-set changed nothing, and the rejection alone proves nothing about the state: a
+//! try-lock may time out on a free lock.
 
 use rustc_hash::FxHashSet;
 
@@ -13,14 +13,14 @@ use crate::history::values::ValueId;
 use crate::history::{Doubt, History};
 use crate::model::Value;
 
-/// The kind of error of an operation that was answered with a refusal.
+/// Error kind of an operation that the store rejected.
 const REFUSED: &str = "refused";
 
-/// What an answer means.
+/// The meaning of an operation's result.
 enum Answer {
     Done,
     Refused,
-    /// It may have been done or refused.
+    /// The operation may have been applied or rejected, for the given reason.
     Open(&'static str),
 }
 
@@ -51,7 +51,8 @@ pub(super) fn understand(history: &mut History) {
                     "either the store rejected the operation, or there was nothing to change",
                 )
             }
-            // Some scripts answer 1 and 0, and locks with fencing return a number too.
+            // Some scripts return 1 and 0 for success and failure, but fenced locks return numbers
+            // too.
             "acquire" | "release" if observed.integer() == Some(0) => Answer::Open(
                 "the result 0 could mean that the operation was rejected, or it could be a \
                      fencing token",
@@ -71,7 +72,7 @@ pub(super) fn understand(history: &mut History) {
     }
 }
 
-/// Nobody can say what this operation did, as it returned something that may mean several things.
+/// Marks the operation at `index` as indeterminate, because its result has several meanings.
 pub(super) fn doubt(history: &mut History, place: usize, operation: &mut Operation, why: &str) {
     let f = history.function(operation);
     let line = operation.complete_line().unwrap_or_default();
@@ -108,7 +109,7 @@ fn of_cas(
                 Answer::Done
             }
         }
-        // Whether it was done and the value that it found say the same.
+        // The result means the same as a success flag and as the previous value.
         _ if is_boolean && was_done == (observed == expected) => {
             if was_done {
                 Answer::Done
@@ -119,7 +120,7 @@ fn of_cas(
         _ if is_boolean => {
             Answer::Open("the result could be a success flag or a value of the register")
         }
-        // The value before, which is what it expected.
+        // The result is the previous value, and it equals the expected value.
         observed if observed == expected => Answer::Done,
         observed if observed == new => {
             Answer::Open("the result could be the newly written value or the previous value")
@@ -132,13 +133,13 @@ fn of_cas(
     }
 }
 
-/// Whether a store says no more than that something was done.
+/// Returns whether `json` is a bare acknowledgement, such as `true` or `"ok"`.
 pub(in crate::formats) fn is_acknowledgement(json: &str) -> bool {
     json == "true"
         || ["\"ok\"", "\":ok\"", "\"done\""].iter().any(|word| json.eq_ignore_ascii_case(word))
 }
 
-/// The registers that hold booleans.
+/// The keys of the registers that hold booleans.
 struct Booleans(FxHashSet<Option<KeyId>>);
 
 impl Booleans {
@@ -163,23 +164,23 @@ impl Booleans {
     }
 }
 
-/// What the elements of sets and queues are, where the store answered additions with something else
-/// than they were asked to add.
+/// Whether the elements of a set or queue are the arguments or the results of its additions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Elements {
-    /// What was asked for: reads show it.
+    /// Reads contain the arguments of the additions.
     Asked,
-    /// What was returned, such as the row that the store made: reads show it.
+    /// Reads contain the results of the additions, such as rows that the store created.
     Returned,
-    /// Reads show neither, or both.
+    /// Reads contain neither, or both.
     Either,
 }
 
-/// Functions that put an element into an object.
+/// Functions that add an element to a set or queue.
 const ADDITIONS: [&str; 2] = ["add", "enqueue"];
 
-/// What the elements are, and the history in which they are what was returned. `None` if additions
-/// returned nothing else than their elements, or if other functions than these name elements too.
+/// Infers the source of the elements, and returns it with a history in which each addition's result
+/// is its element. Returns `None` if no addition has a distinct result, or if other functions also
+/// refer to elements.
 pub(crate) fn returned_elements(history: &History) -> Option<(Elements, History)> {
     let known = |name: &str| matches!(name, "add" | "enqueue" | "dequeue" | "drain");
     if !history.functions.iter().all(known) {
@@ -193,7 +194,7 @@ pub(crate) fn returned_elements(history: &History) -> Option<(Elements, History)
         is_answer.then_some(seen)
     };
     let is_addition = |operation: &&Operation| ADDITIONS.contains(&history.function(operation));
-    // Most recorders write the element again.
+    // Most recorders echo the element, which leaves nothing to infer.
     history.operations.iter().filter(is_addition).find_map(answer)?;
     let mut returned = history.clone();
     let (mut only_asked, mut only_returned) = (FxHashSet::default(), FxHashSet::default());
@@ -211,20 +212,20 @@ pub(crate) fn returned_elements(history: &History) -> Option<(Elements, History)
         only_returned.remove(value);
     }
     let elements = match shown(history, &only_asked, &only_returned)? {
-        // Counts and sizes are numbers like those that were asked for.
+        // If results overlap with arguments, they may just be counts or sizes.
         Elements::Returned if !both.is_empty() => Elements::Either,
         elements => elements,
     };
     Some((elements, returned))
 }
 
-/// The history whose elements are what the additions returned, if reads show that they are.
+/// Returns the history with the additions' results as elements, if the reads contain those.
 pub fn with_returned_elements(history: &History) -> Option<History> {
     let (elements, returned) = returned_elements(history)?;
     (elements == Elements::Returned).then_some(returned)
 }
 
-/// Which of these reads show. `None` if they show numbers: then the objects are counters.
+/// Returns which of the two sets the reads contain, or `None` if they return integers (counters).
 fn shown(
     history: &History,
     only_asked: &FxHashSet<Value>,

@@ -1,9 +1,10 @@
-//! Operations of which a file only says when they ended, or only when they began.
+//! Interprets files that record only completion times, or only invocation times.
 //!
-//! A line with the end proves nothing about the begin: the operation may have happened at any time
-//! before, and so it was read. If its client does one thing at a time, and the time is that of the
-//! end, it happened after the client's last one. In the same way an operation without an end was over
-//! before the client's next one began. Only the user knows whether that is so.
+//! A completion alone does not bound the invocation, so the operation is first read as possibly
+//! taking effect at any earlier time. If clients are sequential and the time is that of the
+//! completion, it was invoked after the same client's previous operation. Likewise, an operation
+//! without a completion time ended before its client's next invocation. Only the user knows whether
+//! clients are sequential, so both interpretations are offered.
 
 use rustc_hash::FxHashMap;
 
@@ -15,12 +16,12 @@ use crate::history::moments::Moments;
 use crate::history::operation::NEVER_NS;
 use crate::sorting::LightSort as _;
 
-/// What differs where no option can decide.
+/// Descriptions of the interpretations, for when no option can select between them.
 const ANY_ORDER: &str = "operations allowed to take effect in any order";
 const LINES: &str = "operations required to take effect in line order";
 const AT_ONCE: &str = "each client's operations allowed to overlap";
 
-/// Adds the stricter reading, or takes the one that the user names.
+/// Adds the interpretations with sequential clients, or applies the one that the user selected.
 pub(in crate::formats) fn add_turns(all: &mut Interpretations, given: &FieldNames, open: &Open) {
     let option = |role: &str| {
         let name = open.time_field.as_ref()?;
@@ -37,7 +38,7 @@ pub(in crate::formats) fn add_turns(all: &mut Interpretations, given: &FieldName
     }
 }
 
-/// To each reading the one in which clients do one thing at a time, or that one alone.
+/// Adds a sequential variant of each interpretation, or makes each sequential if `is_known`.
 fn add(
     all: &mut Interpretations,
     is_known: bool,
@@ -59,7 +60,7 @@ fn add(
     all.others.extend(strict);
 }
 
-/// Lets each operation end when its process began the next one.
+/// Moves each completion to before the next invocation of the same process.
 fn end_in_turn(history: &mut History) {
     let mut places: Vec<usize> = (0..history.operations.len()).collect();
     places.light_sort_by_key(|&place| {
@@ -71,14 +72,14 @@ fn end_in_turn(history: &mut History) {
         let operation = &mut history.operations[place];
         let next_ns = began.insert(operation.process, operation.invoked_ns);
         if let Some(next_ns) = next_ns.filter(|_| operation.returned_ns != NEVER_NS) {
-            // Equal times are no order.
+            // Subtract 1 ns, because equal times count as concurrent.
             let before_ns = next_ns.saturating_sub(1).max(operation.invoked_ns);
             operation.returned_ns = operation.returned_ns.min(before_ns);
         }
     }
 }
 
-/// Lets each operation begin when its process had ended the one before.
+/// Moves each invocation to after the previous completion of the same process.
 fn begin_in_turn(history: &mut History) {
     let mut places: Vec<usize> = (0..history.operations.len()).collect();
     places.light_sort_by_key(|&place| {
@@ -88,7 +89,7 @@ fn begin_in_turn(history: &mut History) {
     let mut ended: FxHashMap<u64, u64> = FxHashMap::default();
     for place in places {
         let operation = &mut history.operations[place];
-        // Equal times are no order.
+        // Add 1 ns, because equal times count as concurrent.
         let after_ns = ended.get(&operation.process).map_or(0, |ended_ns| ended_ns + 1);
         if operation.complete_line == operation.invoke_line && operation.returned_ns != NEVER_NS {
             operation.invoked_ns = operation.invoked_ns.max(after_ns).min(operation.returned_ns);

@@ -1,8 +1,9 @@
-//! Feeds whose events spell values otherwise than the writes do: `{"v":1}` or `1.0` where 1 was
-//! written, or 1 where `{"v":1}` was.
+//! Detects feed events that encode values differently from the writes: `{"v":1}` or `1.0` for a
+//! written 1, or 1 for a written `{"v":1}`.
 //!
-//! As with reads, the recorder may have changed the spelling or the store the value, so both readings
-//! count. One event that has a written value as it was tells that nothing is wrapped.
+//! As with reads, either the recorder changed the encoding or the store changed the value, so both
+//! interpretations are checked. A single event that has a written value verbatim rules out
+//! wrapping.
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
@@ -16,22 +17,23 @@ use crate::history::micro_operations::{Part, steps};
 use crate::history::operation::Operation;
 use crate::history::value_text::number_of;
 
-/// Values that are looked at to find what stands around them.
+/// Number of values sampled to detect a wrapper.
 const SAMPLE: usize = 32;
 
-/// Longest value in a message, in characters.
+/// Maximum length of a value in a message, in characters.
 const SHOWN_CHARS_MAX: usize = 40;
 
-/// The feeds of a history with the values of their events as the writes spell them.
+/// A history's feeds, with the event values converted to the encoding of the writes.
 pub(super) struct Respelled {
     pub(super) feeds: Feeds,
-    /// What to tell the user.
+    /// Explanation of the encoding mismatch for the user.
     pub(super) note: String,
-    /// Whether no event makes sense in the spelling of the file.
+    /// Whether this interpretation is more likely, because no event fits the exact encoding.
     pub(super) is_likelier: bool,
 }
 
-/// `None` if events have the values that were written, or something else altogether.
+/// Converts event values to the writes' encoding. Returns `None` if they already match the written
+/// values, or are unrelated to them.
 pub(super) fn respelled(history: &History) -> Option<Respelled> {
     let feeds = &history.feeds;
     let sample: Vec<String> = event_values(feeds).take(SAMPLE).map(|(_, json)| json).collect();
@@ -39,7 +41,7 @@ pub(super) fn respelled(history: &History) -> Option<Respelled> {
         return None;
     }
     let all_written = || history.operations.iter().flat_map(|it| written_values(history, it));
-    // In most histories one of the first writes is one of the first events.
+    // Fast path: usually one of the first writes matches one of the first events.
     let sampled: FxHashSet<String> = sample.iter().map(|json| comparable(json)).collect();
     let has_fractions = feeds.texts().any(|text| as_number(text).is_some_and(|it| it != text));
     if !has_fractions && all_written().any(|json| sampled.contains(&comparable(&json))) {
@@ -67,7 +69,7 @@ pub(super) fn respelled(history: &History) -> Option<Respelled> {
             let Around::These(layers) = Around::best(&sample, false, 1, &is_shown) else {
                 return None;
             };
-            // What stands for several written values names none of them.
+            // An inner value that several written values share identifies none of them.
             let mut whole: FxHashMap<String, Option<String>> = FxHashMap::default();
             for json in all_written() {
                 let inner = comparable(&without(&layers, &json));
@@ -81,7 +83,7 @@ pub(super) fn respelled(history: &History) -> Option<Respelled> {
     }
 }
 
-/// `None` if no value changes.
+/// Applies `replacement` to all event values, or returns `None` if it changes none.
 fn replaced(
     feeds: &Feeds,
     is_likelier: bool,
@@ -103,7 +105,7 @@ fn replaced(
     Some(Respelled { feeds, note, is_likelier })
 }
 
-/// The line and the JSON text of each event that has a value.
+/// Returns the line and JSON text of each event that has a value.
 fn event_values(feeds: &Feeds) -> impl Iterator<Item = (u32, String)> {
     let value = |item: &Item| match item.what {
         What::Event { value, .. } => Some((item.line, feeds.json(value)?)),
@@ -112,7 +114,7 @@ fn event_values(feeds: &Feeds) -> impl Iterator<Item = (u32, String)> {
     feeds.openings.iter().flat_map(|opening| &opening.items).filter_map(value)
 }
 
-/// The JSON text of each value that an operation writes.
+/// Returns the JSON text of each non-null value that `operation` writes.
 fn written_values(history: &History, operation: &Operation) -> Vec<String> {
     let argument = operation.argument;
     let mut values = match history.function(operation) {
@@ -129,7 +131,7 @@ fn written_values(history: &History, operation: &Operation) -> Vec<String> {
     values
 }
 
-/// A text that is equal for the values that the rules on feeds take for equal.
+/// Returns a string that is equal for exactly the values that the feed rules treat as equal.
 fn comparable(json: &str) -> String {
     let mut comparable = String::new();
     let keep = |text: &str| {
@@ -142,7 +144,7 @@ fn comparable(json: &str) -> String {
     }
 }
 
-/// The integer that a text such as `1.0` or `1\n` stands for.
+/// Returns the integer that a string such as `1.0` or `1\n` represents.
 fn as_number(text: &str) -> Option<String> {
     let may_be_one =
         text.trim_start().starts_with(|first: char| first == '-' || first.is_ascii_digit());

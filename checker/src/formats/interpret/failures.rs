@@ -1,4 +1,4 @@
-//! Operations that may have failed, as a field of an unknown name may say.
+//! Handles unrecognised fields that may mark operations as failed.
 
 use rustc_hash::FxHashSet;
 
@@ -6,19 +6,19 @@ use crate::history::History;
 use crate::history::operation::{NEVER_NS, Outcome};
 use crate::history::values::ValueId;
 
-/// A field of an unknown name, and what it may say.
+/// An unrecognised field that may mark some `ok` operations as failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct MayHaveFailed {
-    /// What a user types if the field says so.
+    /// The option to pass if the field does indicate failure.
     pub(crate) option: String,
-    /// What a user types if it means nothing.
+    /// The option to pass if the field should be ignored.
     pub(crate) otherwise: String,
-    /// The lines on which these operations ended.
+    /// Completion lines of the affected operations.
     pub(crate) lines: FxHashSet<u64>,
 }
 
 impl MayHaveFailed {
-    /// The history with these operations as unknown outcomes. `None` if it has none of them.
+    /// Returns the history with the affected operations indeterminate, or `None` if it has none.
     pub(crate) fn understood(&self, history: &History) -> Option<History> {
         let is_doubted = |line: Option<u64>| line.is_some_and(|line| self.lines.contains(&line));
         let mut found = false;

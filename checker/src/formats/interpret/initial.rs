@@ -1,5 +1,5 @@
-//! What registers hold before any write. The checkers start from null, so the initial value takes
-//! its place, and a real null gets another.
+//! Applies a non-null initial register value. The checkers always start from null, so the initial
+//! value is rewritten to null, and a real null to a placeholder.
 
 use std::collections::BTreeSet;
 
@@ -17,15 +17,15 @@ use crate::history::value_text::REAL_NULL;
 use crate::history::values::{DEPTH_MAX, ValueId};
 use crate::history::{History, replace_nulls};
 
-/// Functions of registers and of transactions over them.
+/// Functions besides read, write and cas that a register history may contain.
 const OF_REGISTERS: [&str; 2] = [TXN, "append"];
 
-/// What is appended to: it begins with nothing, whatever registers begin with.
+/// The keys that are appended to. They always start empty, whatever the initial value is.
 #[derive(Default)]
 pub(super) struct Appended {
-    /// Of operations on one key.
+    /// Keys of single-key `append` operations.
     pub(super) keys: FxHashSet<Option<KeyId>>,
-    /// Of transactions, as JSON text.
+    /// Keys that transactions append to, as JSON text.
     pub(super) of_txn: FxHashSet<String>,
 }
 
@@ -51,7 +51,7 @@ impl Appended {
         appended
     }
 
-    /// Whether some operation acts on something else.
+    /// Returns whether some operation uses a key that is never appended to.
     fn leaves_a_register(&self, history: &History) -> bool {
         history.operations.iter().any(|operation| {
             let of_txn = || {
@@ -69,12 +69,14 @@ impl Appended {
     }
 }
 
+/// Applies the initial value from `--init` or the format. Returns a note if reads were dropped.
+///
 /// # Errors
-/// If the objects of the history are no registers, or something is appended to each of them.
+/// If the history has non-register operations, or every key is appended to.
 pub(super) fn apply(history: &mut History, given: Given<'_>) -> Result<Option<String>, ReadError> {
     let told = given.options.initial.as_ref().map(|initial| match &initial.0 {
         Form::Symbol(text) if text == "null" => "null".to_owned(),
-        // A shell takes the quotes of a text away.
+        // The shell strips the quotes from a string, so it is parsed as a symbol.
         Form::Symbol(text) => json_of(&Form::Text(text.clone())),
         other => json_of(other),
     });
@@ -110,7 +112,7 @@ pub(super) fn apply(history: &mut History, given: Given<'_>) -> Result<Option<St
     }))
 }
 
-/// Functions of counters, which can begin with a number too.
+/// Functions of counters, which accept an initial value too.
 pub(super) const OF_COUNTERS: [&str; 5] = ["add", "inc", "dec", "increment", "decrement"];
 
 fn is_of_counters(history: &History) -> bool {
@@ -124,8 +126,8 @@ fn is_of_counters(history: &History) -> bool {
     !history.functions.is_empty() && history.operations.iter().all(of_counter)
 }
 
-/// The history of counters that begin with this number, which is added before all else; `None` if
-/// it has other operations.
+/// Returns the history with every counter starting at `first`, by prepending an addition. Returns
+/// `None` if the history has non-counter operations.
 pub fn with_count(history: &History, first: i64) -> Option<History> {
     if !is_of_counters(history) {
         return None;
@@ -142,7 +144,7 @@ pub fn with_count(history: &History, first: i64) -> Option<History> {
         invoked_ns: 0,
         returned_ns: 0,
         argument,
-        // It returned no number.
+        // The synthetic addition returns no counter value.
         observed: ValueId::NULL,
         key,
         f: Function::Other(add),
@@ -157,7 +159,7 @@ pub fn with_count(history: &History, first: i64) -> Option<History> {
     Some(history)
 }
 
-/// Puts operations before all others.
+/// Inserts `operations` at the start of the history, and shifts the indices of ambiguous ones.
 pub(super) fn insert(history: &mut History, operations: Vec<Operation>) {
     for doubt in &mut history.doubts {
         doubt.place += operations.len();
@@ -165,12 +167,12 @@ pub(super) fn insert(history: &mut History, operations: Vec<Operation>) {
     history.operations.splice(0..0, operations);
 }
 
-/// What a read of null says where registers begin with another value.
+/// The meaning of a read of null when registers have a non-null initial value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Nulls {
     /// The register held null.
     Seen,
-    /// Nothing: Knossos' registers allow it always.
+    /// The read is ignored, as Knossos' registers always allow a read of nil.
     Unsaid,
 }
 
@@ -181,8 +183,7 @@ pub(super) fn nulls_of(format: Format) -> Nulls {
     }
 }
 
-/// What is appended to begins with nothing, which some stores return as null and some as an empty
-/// text.
+/// Treats `""` as null on keys that are appended to, since stores report an empty key either way.
 fn begin_empty(history: &mut History) {
     let appended = Appended::of(history).keys;
     let Ok(empty) = history.values.intern("\"\"") else { return };
@@ -212,7 +213,8 @@ fn begin_empty(history: &mut History) {
     }
 }
 
-/// A history whose registers begin with this value instead of null; `None` if they cannot.
+/// Returns the history with registers starting at `initial` instead of null, or `None` if an
+/// initial value does not apply to it.
 pub fn with_initial(history: &History, initial: &str, nulls: Nulls) -> Option<History> {
     let mut history = history.clone();
     check(&history, initial).ok()?;
@@ -220,7 +222,7 @@ pub fn with_initial(history: &History, initial: &str, nulls: Nulls) -> Option<Hi
     Some(history)
 }
 
-/// What a user types to have registers begin with this value.
+/// Returns the shell-quoted `--init` option that sets this initial value.
 pub fn flag(initial: &str) -> String {
     let text = form_of(initial).to_string();
     if text.chars().all(|character| character.is_ascii_alphanumeric() || "-_.:".contains(character))
@@ -239,7 +241,7 @@ pub(super) fn is_read(f: &str) -> bool {
     Part::of(f) == Some(Part::Read)
 }
 
-/// How many reads of null were dropped.
+/// Rewrites all values so that null represents `initial`. Returns the number of null reads dropped.
 fn begin_with(history: &mut History, initial: &str, nulls: Nulls) -> Result<usize, ReadError> {
     let mut n_dropped = 0;
     let too_deep = |_| at_line(1, ReadErrorKind::ValueTooDeep { limit: DEPTH_MAX });
@@ -247,7 +249,7 @@ fn begin_with(history: &mut History, initial: &str, nulls: Nulls) -> Result<usiz
         initial: history.values.intern(initial).map_err(too_deep)?,
         null: history.values.intern(REAL_NULL).map_err(too_deep)?,
         json: initial.to_owned(),
-        // An empty text is what text is appended to.
+        // An initial `""` applies to appended keys too, so none are exempt.
         appended: if initial == "\"\"" { Appended::default() } else { Appended::of(history) },
     };
     let txn = history.functions.find(TXN);
@@ -276,7 +278,7 @@ fn begin_with(history: &mut History, initial: &str, nulls: Nulls) -> Result<usiz
                 let is_cas = operation.f == Function::Cas;
                 operation.argument = values.of(history, operation.argument, is_cas);
                 if let Some(observed) = operation.observed() {
-                    // Of a compare-and-set that failed it is what the register held.
+                    // A failed compare-and-set observes the register's value, not a pair.
                     let is_pair = is_cas && operation.outcome == Outcome::Ok;
                     operation.observed = values.of(history, observed, is_pair);
                 }
@@ -333,21 +335,22 @@ impl Beginning {
             _ if value == ValueId::NULL => self.null,
             _ if value.is_by_itself() => value,
             _ => {
-                // A null within a value is not the initial value, and must not be shown as it.
+                // A null nested in a value is not the initial value, and must not be displayed as
+                // it.
                 let text = replace_nulls(&history.value(value), REAL_NULL).into_owned();
                 history.values.intern(&text).unwrap_or(value)
             }
         }
     }
 
-    /// Writes and what reads saw; what reads are invoked with stays null.
+    /// Rewrites a transaction's written values and read results. The arguments of reads stay null.
     fn transaction(&self, history: &mut History, operation: &mut Operation) {
         let value = |json: &str| match json {
             "null" => REAL_NULL.to_owned(),
             json if json == self.json => "null".to_owned(),
             json => replace_nulls(json, REAL_NULL).into_owned(),
         };
-        // What is added is a number, whatever registers begin with.
+        // Increments, deletes and appended keys do not depend on the initial value.
         let is_kept = |f: &str, key: &str| {
             matches!(Part::of(f), Some(Part::Add | Part::Delete))
                 || self.appended.of_txn.contains(key)

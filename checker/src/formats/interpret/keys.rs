@@ -1,10 +1,9 @@
-//! Keys that stand in values: tuples `[key value]`, as Jepsen's independent workloads print them,
-//! and names of locks.
+//! Extracts keys that are embedded in values: the `[key value]` tuples of Jepsen's independent
+//! workloads, and lock names.
 //!
-//! The text cannot say whether a pair is a tuple: Jepsen's tuples print as vectors, and a
-//! compare-and-set takes a vector too (evidence: `jepsen.independent` recognises tuples by their
-//! class). A read that is invoked with `[key nil]` names its key beyond doubt, because a read has
-//! no value to give.
+//! The text cannot show whether a pair is a tuple: tuples print as vectors (`jepsen.independent`
+//! recognises them by class), and a compare-and-set takes a vector too. A read invoked with
+//! `[key nil]` is conclusive, because a read has no argument of its own.
 
 use rustc_hash::FxHashMap;
 use serde_json::value::RawValue;
@@ -19,16 +18,16 @@ use crate::history::micro_operations;
 use crate::history::operation::{Function, KeyId, Operation, Outcome};
 use crate::history::values::ValueId;
 
-/// Whether the values of a history can be tuples.
+/// The evidence on whether a history's values are `[key value]` tuples.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Tuples {
-    /// Some operation has none.
+    /// Some operation's value cannot be a tuple.
     No,
-    /// A read names its key.
+    /// A read names its key, which is conclusive.
     Yes,
-    /// Every operation has something that looks like one.
+    /// Every operation's value looks like a tuple.
     Likely,
-    /// Operations on locks have different names, which may be the locks' or the owners'.
+    /// Lock operations carry different names, which may identify either locks or owners.
     Names,
 }
 
@@ -38,7 +37,7 @@ impl Tuples {
         if operations.is_empty() || operations.iter().any(|operation| operation.key.is_some()) {
             return Tuples::No;
         }
-        // A read may also be invoked with its key alone, or with nothing; then others must tell.
+        // A read may be invoked with only its key, or with nil. Other operations must then decide.
         let is_short = |operation: &Operation| {
             let seen = operation.observed().filter(|_| operation.outcome == Outcome::Ok);
             let names_key = |seen: ValueId| {
@@ -55,7 +54,7 @@ impl Tuples {
         {
             let names_its_key = |operation: &Operation| {
                 let rest = history.values.pair(operation.argument).map(|(_, rest)| rest);
-                // Steps like `[:r 0 nil]` give no value either.
+                // Micro-operations such as `[:r 0 nil]` are conclusive too.
                 let has_steps = |rest| micro_operations::parts(&history.value(rest)).is_some();
                 match history.function(operation) {
                     "read" => rest.is_some_and(|rest| is_nothing(history, rest) || has_steps(rest)),
@@ -79,7 +78,7 @@ impl Tuples {
         }
     }
 
-    /// Whether they are tuples; the likelier answer first.
+    /// Returns the possible answers to "are values tuples?", the more likely first.
     pub(super) fn possible(self) -> &'static [bool] {
         match self {
             Tuples::No => &[false],
@@ -89,8 +88,8 @@ impl Tuples {
         }
     }
 
-    /// What is said of the guess. Where nothing looks like a tuple, only EDN leaves a doubt: its
-    /// compare-and-sets may be one.
+    /// Returns a note for the user on the guess. If nothing looks like a tuple, only EDN gets a
+    /// note, because its compare-and-set pairs could be tuples.
     pub(super) fn note(self, format: Format) -> Option<String> {
         let note = match self {
             Tuples::Yes | Tuples::Likely => {
@@ -110,8 +109,8 @@ impl Tuples {
     }
 }
 
-/// Whether this is a set whose reads all return a plain list, and none `[key list]`. Its values
-/// cannot be split then, whatever the reads were invoked with.
+/// Returns whether the history is of a set whose reads all return a plain list, never `[key list]`.
+/// Its values cannot then be split, whatever the reads were invoked with.
 fn is_set_without_keys(history: &History) -> bool {
     let is_list = |value: ValueId| {
         let json = history.value(value);
@@ -123,7 +122,7 @@ fn is_set_without_keys(history: &History) -> bool {
     };
     let operations = || history.operations.iter();
     let reads = operations().filter(|it| it.f == Function::Read && it.outcome == Outcome::Ok);
-    // A read that is invoked with its key alone may answer with the value alone.
+    // A read that is invoked with only its key may return only the value.
     let mut reads = reads.filter(|read| !can_be_a_key(history, read.argument)).peekable();
     operations().all(|operation| matches!(history.function(operation), "add" | "read"))
         && reads.peek().is_some()
@@ -134,13 +133,13 @@ fn is_of_lock(history: &History, operation: &Operation) -> bool {
     matches!(history.function(operation), "acquire" | "release")
 }
 
-/// Null, or the `[nil nil]` of a value with a version.
+/// Returns whether `value` is null, or the `[nil nil]` of a versioned value.
 fn is_nothing(history: &History, value: ValueId) -> bool {
     value == ValueId::NULL || history.values.pair(value) == Some((ValueId::NULL, ValueId::NULL))
 }
 
-/// Whether an operation is invoked with `[key value]`, or a compare-and-set with `[key [expected
-/// new]]` or `[key expected new]`.
+/// Returns whether the argument is `[key value]`, or for a compare-and-set `[key [expected new]]`
+/// or `[key expected new]`.
 fn is_tuple(history: &History, operation: &Operation) -> bool {
     match history.values.pair(operation.argument) {
         Some((key, rest)) => {
@@ -158,7 +157,7 @@ fn can_be_a_key(history: &History, value: ValueId) -> bool {
     let text = history.value(value);
     match text.as_bytes().first() {
         Some(b'[') | None => false,
-        // What EDN has and JSON lacks stands as an object of one field.
+        // EDN scalars that JSON lacks are encoded as one-field objects.
         Some(b'{') => [
             "{\"char\":",
             "{\"symbol\":",
@@ -173,7 +172,7 @@ fn can_be_a_key(history: &History, value: ValueId) -> bool {
     }
 }
 
-/// The JSON texts of `[key expected new]`.
+/// Splits `[key expected new]` into its three JSON texts.
 fn triple(history: &History, value: ValueId) -> Option<[String; 3]> {
     let text = history.value(value);
     let items: [&RawValue; 3] = serde_json::from_str(&text).ok()?;
@@ -181,10 +180,10 @@ fn triple(history: &History, value: ValueId) -> Option<[String; 3]> {
     (!key.starts_with(['[', 'n'])).then_some([key, expected, new])
 }
 
-/// Takes every value apart into the key it begins with and the rest.
+/// Splits each `[key value]` tuple into the operation's key and its value.
 ///
 /// # Errors
-/// With the line, if a value is not a tuple, or a completion names another key than its invocation.
+/// If a value is not a tuple, or a completion has a different key from its invocation.
 pub(super) fn split(history: &mut History, format: Format) -> Result<(), ReadError> {
     let mut keys = Keys { format, known: FxHashMap::default() };
     if history.operations.iter().any(|operation| operation.key.is_some()) {
@@ -202,7 +201,7 @@ pub(super) fn split(history: &mut History, format: Format) -> Result<(), ReadErr
         let is_of_lock = is_of_lock(history, &operation);
         let is_read = operation.f == Function::Read;
         if is_read && operation.argument == ValueId::NULL {
-            // Its answer names the key; without one it says nothing.
+            // The key comes from the result. A read without a result is left as it is.
             let Some(observed) = operation.observed().filter(|_| operation.outcome == Outcome::Ok)
             else {
                 continue;
@@ -239,12 +238,12 @@ pub(super) fn split(history: &mut History, format: Format) -> Result<(), ReadErr
                     };
                     return Err(at_line(operation.complete_line().unwrap_or_default(), kind));
                 }
-                // Invoked with its key alone, it answers with the value alone.
+                // A read that was invoked with only its key returns only the value.
                 None if is_read && rest == ValueId::NONE => observed,
                 None if is_read => {
                     return Err(no_tuple(operation.complete_line().unwrap_or_default()));
                 }
-                // The lock's own name again.
+                // The result merely echoes the lock's name.
                 None if observed == key => ValueId::NULL,
                 None => observed,
             };
@@ -265,7 +264,7 @@ fn apart(history: &mut History, f: Function, value: ValueId) -> Option<(ValueId,
     Some((key?, history.values.pair_of(expected?, new?)))
 }
 
-/// The names of keys, each found out once.
+/// Caches the key ID for each value that is used as a key.
 struct Keys {
     format: Format,
     known: FxHashMap<ValueId, KeyId>,
@@ -291,8 +290,8 @@ impl Keys {
     }
 }
 
-/// Takes the versions away where values are `[version value]`, as the tests of etcd write them:
-/// every read is invoked with `[nil nil]`, and there is one. Whether there were any.
+/// Strips the versions from `[version value]` pairs, as Jepsen's etcd tests write them, and returns
+/// whether it did. Applies if there are reads and all are invoked with `[nil nil]`.
 pub(super) fn take_versions_away(history: &mut History) -> bool {
     let mut reads =
         history.operations.iter().filter(|operation| operation.f == Function::Read).peekable();

@@ -1,43 +1,44 @@
-//! What a client may leave around a value: `[7]`, `{"value":7}` and `"7\n"` all hold 7.
+//! Detects and removes the wrappers that a client may leave around a value: `[7]`, `{"value":7}`
+//! and `"7\n"` all contain 7.
 
 use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
 
-/// Most layers around one value.
+/// Maximum number of nested wrappers around one value.
 const LAYERS_MAX: usize = 4;
 
-/// Most fields of an object that are tried.
+/// Maximum number of an object's fields that are tried.
 const FIELDS_MAX: usize = 16;
 
-/// One thing around a value.
+/// One level of wrapping or encoding around a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Layer {
-    /// A list with one item, as the rows of a query.
+    /// A one-element list, such as the rows of a query.
     List,
-    /// An object whose field with this name holds the value.
+    /// An object that holds the value in the field with this name.
     Field(String),
-    /// White space around a text.
+    /// White space around a string.
     Space,
-    /// JSON in a text.
+    /// JSON serialised into a string.
     Printed,
-    /// `'a'`, Python's `b'a'`, or the keyword `:a`.
+    /// Quoting within a string: `'a'`, Python's `b'a'`, or the keyword `:a`.
     Marks,
-    /// A text in base64.
+    /// A base64-encoded string.
     Base64,
-    /// A text in hexadecimal digits.
+    /// A hex-encoded string.
     Hex,
-    /// A text as the numbers of its bytes.
+    /// A string as an array of byte values.
     Bytes,
-    /// A list of elements: the next layers stand around each of them.
+    /// A collection, with the remaining layers around each of its elements.
     Each,
 }
 
-/// What stands around a value, the outermost first.
+/// The wrappers around a value, outermost first.
 pub(super) type Layers = Vec<Layer>;
 
 impl Layer {
-    /// The value inside, as JSON text; `None` if it has another layer, or none.
+    /// Removes this layer and returns the inner JSON text, or `None` if `json` is not wrapped so.
     fn open(&self, json: &str) -> Option<String> {
         match self {
             Layer::List => match &items(json)?[..] {
@@ -90,7 +91,7 @@ impl Layer {
     }
 }
 
-/// The layers that may be the outermost ones of a value.
+/// Returns the candidates for the outermost layer of `json`.
 fn outermost(json: &str) -> Layers {
     match json.as_bytes().first() {
         Some(b'[') => vec![Layer::List, Layer::Bytes],
@@ -106,8 +107,8 @@ fn outermost(json: &str) -> Layers {
     }
 }
 
-/// All layers around a value in which something is that `is_wanted`. With `in_lists` it is an
-/// element of a list, and otherwise a whole value.
+/// Returns every sequence of layers whose removal yields a value that satisfies `is_wanted`. With
+/// `in_lists`, that value must be an element of a collection.
 pub(super) fn layers_around(
     json: &str,
     in_lists: bool,
@@ -119,7 +120,7 @@ pub(super) fn layers_around(
     found
 }
 
-/// Where the list of all elements is.
+/// Whether the wrapper search must still descend into a collection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum EachList {
     Never,
@@ -159,7 +160,7 @@ fn first((_, items): (bool, Vec<&str>)) -> Option<&str> {
     items.into_iter().find(|item| *item != "null")
 }
 
-/// The value without these layers, as JSON text. What has other layers stays as it is.
+/// Removes `layers` from `json`. A value that is wrapped differently is returned unchanged.
 pub(super) fn without(layers: &[Layer], json: &str) -> String {
     opened(layers, json).unwrap_or_else(|| json.to_owned())
 }
@@ -178,7 +179,7 @@ fn opened(layers: &[Layer], json: &str) -> Option<String> {
     Some(if is_set { format!("{{\"set\":{list}}}") } else { list })
 }
 
-/// The elements of a list or of a set, and whether it is a set.
+/// Returns whether `json` is a set rather than a list, and its elements.
 pub(super) fn elements(json: &str) -> Option<(bool, Vec<&str>)> {
     let inside = json.strip_prefix("{\"set\":").and_then(|rest| rest.strip_suffix('}'));
     Some((inside.is_some(), items(inside.unwrap_or(json))?))
@@ -197,7 +198,7 @@ fn text_of(bytes: Vec<u8>) -> Option<String> {
     String::from_utf8(bytes).ok().map(|text| quoted(&text))
 }
 
-/// The bytes that such a text stands for, in the usual alphabet or in that of URLs.
+/// Decodes base64 in the standard or the URL-safe alphabet.
 fn from_base64(text: &str) -> Option<Vec<u8>> {
     let digits = text.trim_end_matches('=');
     if digits.is_empty() || digits.len() % 4 == 1 || text.len() - digits.len() > 2 {

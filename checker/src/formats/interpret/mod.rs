@@ -1,9 +1,9 @@
-//! What the values, keys and times of somebody else's history mean, where the file does not say it.
+//! Interprets the values, keys and times of an external history where the file is ambiguous.
 //!
-//! A file that Squall recorded says everything in its header. Another one may have pairs as values that are
-//! tuples `[key value]` or just pairs, and lines in another order than its times. The user can say
-//! which it is. Where the user does not, there is one [`Interpretation`] for each possibility, and
-//! the judge answers only what holds in all of them.
+//! A file that Squall recorded declares everything in its header. In other files, a pair may be a
+//! `[key value]` tuple or a plain value, and the line order may differ from the time order. The
+//! user can resolve such ambiguities with options. Otherwise there is one [`Interpretation`] per
+//! possibility, and the checker reports only what holds in all of them.
 
 mod alike;
 mod answers;
@@ -49,47 +49,47 @@ use crate::history::micro_operations;
 use crate::history::operation::{Function, Operation, Outcome, SmallId, UNSAID};
 use crate::history::values::ValueId;
 
-/// One way to understand a file.
+/// One possible interpretation of an ambiguous history file.
 #[derive(Debug, Clone)]
 pub struct Interpretation {
-    /// The history, understood so.
+    /// The history under this interpretation.
     pub history: History,
-    /// What a user types to have it understood so, only what is in question: `--independent yes`.
+    /// The options that select this interpretation over the others, such as `--independent yes`.
     pub flags: Vec<&'static str>,
 }
 
-/// Every way to understand a file; the likeliest first.
+/// All possible interpretations of a history file.
 #[derive(Debug, Clone)]
 pub struct Interpretations {
-    /// The likeliest.
+    /// The most likely interpretation.
     pub main: Interpretation,
-    /// The others. None where the file or the user leaves nothing open.
+    /// The less likely interpretations. Empty if nothing is ambiguous.
     pub others: Vec<Interpretation>,
-    /// Whether somebody said what registers hold before any write.
+    /// Whether the user, the header or the format specifies the initial value of registers.
     pub initial_is_known: bool,
-    /// What a read of null says where registers begin with another value.
+    /// The meaning of a read of null when registers have a non-null initial value.
     pub nulls: Nulls,
-    /// What the user says about the names in the file.
+    /// The user's `--fields` mapping.
     pub(crate) fields: FieldNames,
-    /// Operations that may have failed.
+    /// Unrecognised fields that may mark operations as failed.
     pub(crate) doubted: Vec<MayHaveFailed>,
-    /// Whether the file lacks the begins or the ends of operations, which order them in real time.
+    /// Whether the file lacks invocation or completion times, and so has no real-time order.
     pub(crate) lacks_real_time: bool,
-    /// Whether the user has said how values are compared, or what they are at first.
+    /// Whether the user passed `--values` or `--init`.
     pub(crate) are_values_given: bool,
-    /// Fields of operations whose meaning is unknown.
+    /// Names of the operation fields that Squall does not recognise.
     pub(crate) ignored_fields: Vec<String>,
-    /// The functions that the user ignores, each with the number of its operations.
+    /// The functions that the user chose to ignore, each with its number of operations.
     pub(crate) dropped_functions: Vec<(String, usize)>,
 }
 
 impl Interpretations {
-    /// The fields of operations whose meaning is unknown, so that no verdict depends on them.
+    /// Returns the unrecognised operation fields, on which no verdict depends.
     pub fn ignored_fields(&self) -> &[String] {
         &self.ignored_fields
     }
 
-    /// What of the file is not checked, one sentence each.
+    /// Returns a sentence for each part of the file that is not checked.
     pub(crate) fn omissions(&self) -> Vec<String> {
         let fields = (!self.ignored_fields.is_empty())
             .then(|| format!("unrecognized fields were ignored: {}", listed(&self.ignored_fields)));
@@ -101,29 +101,29 @@ impl Interpretations {
     }
 }
 
-/// What a file was read as, and what the user says about it.
+/// The detected format and the user's options, which guide the interpretation of a file.
 #[derive(Clone, Copy)]
 pub(super) struct Given<'a> {
     pub(super) format: Format,
     pub(super) options: &'a ReadOptions,
     pub(super) order: Option<Order>,
     pub(super) open: &'a Open,
-    /// Where normalisation leaves its first question.
+    /// Receives the first ambiguity that normalisation cannot resolve.
     pub(super) question: &'a RefCell<Option<Question>>,
 }
 
-/// One answer to each question.
+/// One combination of choices: whether values are tuples, and which event order applies.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Choice {
     tuples: bool,
     order: Option<Order>,
 }
 
-/// Understands a history in every way that is possible, or in the likeliest alone. Also: what was
-/// guessed, one note each.
+/// Returns every possible interpretation of `raw`, or only the most likely unless `wants_all`, with
+/// a note on each guess.
 ///
 /// # Errors
-/// With the line, if the history cannot be understood as the user says.
+/// If the history does not fit the user's options. The error gives the line.
 fn interpretations(
     mut raw: History,
     given: Given<'_>,
@@ -189,14 +189,14 @@ fn interpretations(
     };
     let mut reads = Vec::new();
     for choice in choices().filter(|&choice| all && choice != first) {
-        // One that cannot be is no possibility.
+        // Skip an interpretation that is inconsistent with the file.
         if let Ok(read) = understood(raw.clone(), given, choice, all, &mut Vec::new()) {
             reads.push((read, flags(choice)));
         }
     }
     match understood(raw, given, first, all, &mut notes) {
         Ok(read) => reads.insert(0, (read, flags(first))),
-        // The likeliest one cannot be, and another one can.
+        // The most likely interpretation is inconsistent, but another one is not.
         Err(_) if !reads.is_empty() => {}
         Err(error) => return Err(error),
     }
@@ -244,7 +244,7 @@ fn understood(
     check_functions(&history)?;
     check_values(&mut history)?;
     answers::understand(&mut history);
-    // Our own histories spell a value in one way.
+    // Histories that Squall recorded encode each value in only one way.
     let asked =
         if all && !history.is_recorded() { given.options.values } else { Some(Spellings::Exact) };
     let other = match asked {
@@ -269,18 +269,17 @@ fn understood(
     }
     notes.extend(finish(&mut other.history)?);
     notes.push(other.told);
-    // What is refused as it is spelled makes sense in the other spelling alone.
+    // If the exact encoding is rejected, only the normalised one remains.
     let exact = (asked.is_none() && finish(&mut history).is_ok()).then_some(history);
     Ok(Read { exact, alike: Some(other.history), is_alike: other.is_likelier })
 }
 
-/// An option that names fields of the file. There are a few short ones a file, which live as long as
-/// the program.
+/// Leaks an option string to make it `'static`. A file needs only a few short ones.
 fn lasting(option: String) -> &'static str {
     Box::leak(option.into_boxed_str())
 }
 
-/// Only a transaction says without a name what it does.
+/// Checks that every operation has a function. Only transactions may omit it in the file.
 fn check_functions(history: &History) -> Result<(), ReadError> {
     let Some(unnamed) = history.functions.find(UNNAMED) else {
         return Ok(());
@@ -296,8 +295,8 @@ fn check_functions(history: &History) -> Result<(), ReadError> {
     }
 }
 
-/// What a read is invoked with says nothing, a compare-and-set has two values, and what a write was
-/// acknowledged with is its value or nothing.
+/// Normalises register values: clears the arguments of reads, checks that each `cas` has a pair,
+/// and marks a write as ambiguous if its result is neither its value nor an acknowledgement.
 fn check_values(history: &mut History) -> Result<(), ReadError> {
     for place in 0..history.operations.len() {
         let mut operation = history.operations[place];
@@ -310,8 +309,8 @@ fn check_values(history: &mut History) -> Result<(), ReadError> {
                     ReadErrorKind::Operation(message.into()),
                 ));
             }
-            // Clients fail for refused connections too: without a word it says nothing of the
-            // register.
+            // Clients also fail on refused connections, so a failure without an error does not
+            // imply a mismatch.
             Function::Cas
                 if operation.outcome == Outcome::Fail
                     && operation.error_kind.is_none()

@@ -1,8 +1,8 @@
-//! Which operation came before which: by their times, or by the order of their lines.
+//! Chooses whether the events of a history are ordered by timestamp or by line.
 //!
-//! Both are there in most files, and mostly they agree. Where logs were joined, where clocks
-//! differ, or where both lines of an operation were written when it was done, they do not, and the
-//! file cannot say which is right.
+//! Most files have both orders, and they usually agree. They differ if logs were concatenated,
+//! clocks were skewed, or both lines of an operation were written on completion. The file cannot
+//! then show which order is right.
 
 use super::at_line;
 use crate::history::History;
@@ -10,17 +10,17 @@ use crate::history::error::{ReadError, ReadErrorKind};
 use crate::history::moments::{Moments, Placed};
 use crate::history::operation::{NEVER_NS, Operation};
 
-/// What orders the events of a history.
+/// The source of the real-time order of a history's events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
-    /// Their times.
+    /// Order by timestamp.
     Time,
-    /// The order of the lines, or of the indices where there are any.
+    /// Order by line, or by index if the events have indices.
     Lines,
 }
 
 impl Order {
-    /// What a user types.
+    /// Returns the command-line option that selects this order.
     pub fn flag(self) -> &'static str {
         match self {
             Order::Time => "--order time",
@@ -29,11 +29,11 @@ impl Order {
     }
 }
 
-/// The orders in which the events can have come, the usual one of the format first; `None` leaves
-/// them as they were read.
+/// Returns the plausible event orders, with the format's default first. `None` keeps the order in
+/// which the events were read.
 ///
 /// # Errors
-/// If the order that was asked for is missing in the file.
+/// If the file cannot provide the `requested` order.
 pub(super) fn possible(
     history: &History,
     asked: Option<Order>,
@@ -52,12 +52,12 @@ pub(super) fn possible(
              has one line per operation",
         ),
         (_, Some(order)) => Ok(vec![Some(order)]),
-        // Read by its lines.
+        // The reader ordered the events by line.
         (Moments::ByLines(_), None) if !times_go_backwards_within_a_process(history) => {
             Ok(vec![Some(Order::Lines), Some(Order::Time)])
         }
         (Moments::Moved(_) | Moments::ByLines(_) | Moments::Counted, None) => Ok(vec![None]),
-        // Read by its times.
+        // The reader ordered the events by timestamp.
         (Moments::Recorded, None)
             if !history.is_recorded()
                 && !has_one_line_per_operation(history)
@@ -70,15 +70,15 @@ pub(super) fn possible(
     }
 }
 
-/// Or a completion before its invocation: either way, the lines give no order.
+/// Returns whether some completion is on or before its invocation's line, so lines give no order.
 fn has_one_line_per_operation(history: &History) -> bool {
     history.operations.iter().any(|operation| {
         operation.complete_line().is_some_and(|line| line <= operation.invoke_line())
     })
 }
 
-/// Whether some operation of a process would end before it begins, or begin before the one before
-/// it ended, by the times of the file.
+/// Returns whether, by the file's timestamps, some operation completes before it is invoked, or is
+/// invoked before its process's previous operation completes.
 fn times_go_backwards_within_a_process(history: &History) -> bool {
     let recorded = |time_ns| history.moments.recorded_ns(time_ns);
     let mut last = rustc_hash::FxHashMap::default();
@@ -90,11 +90,10 @@ fn times_go_backwards_within_a_process(history: &History) -> bool {
     })
 }
 
-/// One end of an operation: its line and time, the operation's place, and whether it is the
-/// completion.
+/// An invocation or completion, as (line, time, operation index, is completion).
 type End = (u64, u64, u32, bool);
 
-/// Both ends of all operations, by their lines.
+/// Returns all invocations and completions, sorted by line.
 fn ends(history: &History) -> Vec<End> {
     let mut ends: Vec<End> = Vec::with_capacity(2 * history.operations.len());
     for (operation, place) in history.operations.iter().zip(0..) {
@@ -109,10 +108,11 @@ fn ends(history: &History) -> Vec<End> {
     ends
 }
 
-/// The same ends, each as twice the place of its operation, and one more for a completion.
+/// Returns all invocations and completions in line order, each encoded as twice the operation's
+/// index, plus one for a completion.
 fn in_line_order(history: &History) -> Vec<u32> {
     const NO_END: u32 = u32::MAX;
-    // Where each end has a line of its own, nothing needs to be sorted.
+    // If every endpoint has its own line, indexing by line avoids the sort.
     let placed = || {
         let mut at_line = vec![NO_END; n_lines(history)? + 1];
         for (operation, place) in history.operations.iter().zip(0_u32..) {
@@ -130,8 +130,8 @@ fn in_line_order(history: &History) -> Vec<u32> {
     placed().unwrap_or_else(sorted)
 }
 
-/// The last line with an operation. A file that was read has hardly more lines than events; `None`
-/// for a binary one that names any.
+/// Returns the last line that has an operation, or `None` if it is too large to index an array by,
+/// as a binary history can claim any line number.
 fn n_lines(history: &History) -> Option<usize> {
     let last = |operation: &Operation| {
         operation.complete_line().unwrap_or_default().max(operation.invoke_line())
@@ -140,8 +140,8 @@ fn n_lines(history: &History) -> Option<usize> {
     (lines <= 8 * history.operations.len() + 1_000).then_some(lines)
 }
 
-/// Whether both lines of each operation were written when it was done: they stand together, in the
-/// order in which the operations ended by the times. Then the lines say nothing that the times do not.
+/// Returns whether both lines of each operation were written on completion: they are adjacent and
+/// in completion order, although operations overlap. The lines then add nothing to the timestamps.
 fn is_written_when_done(history: &History) -> bool {
     let mut last = (0, 0);
     let mut overlaps = false;
@@ -163,7 +163,7 @@ fn lines_contradict_times(history: &History) -> bool {
             one.1 < other.1 || (one.1 == other.1 && (!one.3 || other.3))
         });
     };
-    // Each time with whether something ends there: no time is above 2^63.
+    // Pack each time with a completion flag in the low bit. No time reaches 2^63.
     let mut times = vec![NEVER_NS; lines + 1];
     for operation in &history.operations {
         times[operation.invoke_line() as usize] = operation.invoked_ns << 1;
@@ -176,8 +176,8 @@ fn lines_contradict_times(history: &History) -> bool {
     let (mut latest_ns, mut ended_ns) = (0, NEVER_NS);
     times.into_iter().filter(|&time| time != NEVER_NS).any(|time| {
         let (time_ns, is_end) = (time >> 1, time & 1 == 1);
-        // What began at the moment at which another one ended came after it, by the lines; by the
-        // times nobody knows.
+        // An invocation at the same time as an earlier line's completion follows it by line order,
+        // but is concurrent with it by time.
         let contradicts = time_ns < latest_ns || (!is_end && time_ns == ended_ns);
         latest_ns = time_ns;
         if is_end {
@@ -187,7 +187,7 @@ fn lines_contradict_times(history: &History) -> bool {
     })
 }
 
-/// Puts the events in one of the orders.
+/// Rewrites the operations' times so that they follow `order`.
 pub(super) fn apply(history: &mut History, order: Order) {
     match order {
         Order::Time => {
@@ -199,7 +199,7 @@ pub(super) fn apply(history: &mut History, order: Order) {
                 }
             }
         }
-        // What was read by its lines stays as it is.
+        // The reader has already ordered these events by line.
         Order::Lines if history.moments != Moments::Recorded => {}
         Order::Lines => by_lines(history),
     }

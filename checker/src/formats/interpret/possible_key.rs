@@ -1,8 +1,8 @@
-//! Files in which a field of an unknown name may be the key, or a part of it: `sku`, `table`.
+//! Handles an unrecognised field, such as `sku` or `table`, that may be the key or part of it.
 //!
-//! Without it operations on two objects look like operations on one, which may accuse a store that
-//! works. With it one object may fall apart. So both readings count, unless reads show that it is
-//! no key.
+//! Ignoring a real key merges operations on different objects, which can cause a false positive.
+//! Using a false key splits one object into several. Both interpretations are therefore checked,
+//! unless the reads show that the field is not a key.
 
 use rustc_hash::FxHashMap;
 use serde_json::value::RawValue;
@@ -15,20 +15,20 @@ use crate::history::error::ReadError;
 use crate::history::operation::{KeyId, Operation, Outcome};
 use crate::history::values::ValueId;
 
-/// Longest name of a field in a message, in characters.
+/// Maximum length of a field name in a message, in characters.
 const SHOWN_CHARS_MAX: usize = 40;
 
-/// A field of an unknown name, and those that name the object in any case.
+/// An unrecognised field that may be part of the key, with the fields that definitely are.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::formats) struct PossibleKey {
     pub(in crate::formats) name: String,
     pub(in crate::formats) others: Vec<String>,
 }
 
-/// Understands a history whose keys stand in this field, too, or do not.
+/// Interprets a history both with and without `field` as part of the key.
 ///
 /// # Errors
-/// Those of [`interpretations`].
+/// As for [`enumerate_interpretations`].
 pub(super) fn with_possible_key(
     history: History,
     field: &PossibleKey,
@@ -60,7 +60,7 @@ pub(super) fn with_possible_key(
     Ok((read, notes))
 }
 
-/// The same history where the field says nothing. It is the last part of a key of several.
+/// Returns the history without the doubtful field, which is the last part of a composite key.
 fn without_part(mut history: History, has_others: bool) -> History {
     let keys = std::mem::take(&mut history.keys);
     let others = |name: &str| -> Option<String> {
@@ -82,10 +82,10 @@ fn without_part(mut history: History, has_others: bool) -> History {
     history
 }
 
-/// Whether many reads saw what was written under another key alone. Of a store that mixes up its keys
-/// few do.
+/// Returns whether many reads returned a value that was written only under another key, so that the
+/// field is not a key. A store that mixes up its keys would cause only a few such reads.
 fn shows_no_key(history: &History) -> bool {
-    // Where each value was written; `None` for several keys.
+    // The key to which each value was written; `None` if there are several.
     let mut written: FxHashMap<ValueId, Option<Option<KeyId>>> = FxHashMap::default();
     let mut write = |value: ValueId, operation: &Operation| {
         let key = written.entry(value).or_insert(Some(operation.key));

@@ -1,4 +1,5 @@
-//! Reads a file once for each answer to the questions of [normalisation](normalize).
+//! Interprets a file once for each resolution of the ambiguities that [normalisation](normalize)
+//! reports.
 
 use super::possible_key::with_possible_key;
 use super::{Given, Interpretations, interpretations, lasting, normalize};
@@ -6,16 +7,16 @@ use crate::formats::{FieldNames, ReadOptions};
 use crate::history::History;
 use crate::history::error::ReadError;
 
-/// Most questions about one file. Each doubles the readings.
+/// Maximum number of ambiguous fields per file. Each doubles the number of interpretations.
 const QUESTIONS_MAX: usize = 6;
 
-/// The readings of a history, and what was guessed.
+/// The interpretations of a history, and notes on the guesses made.
 type Readings = (Interpretations, Vec<String>);
 
-/// Every reading of a history, or the most likely one alone.
+/// Returns every interpretation of a history, or only the most likely unless `wants_all`.
 ///
 /// # Errors
-/// With the line, if the history cannot be understood as the user says.
+/// If the history does not fit the user's options. The error gives the line.
 pub(in crate::formats) fn with_all_answers(
     raw: History,
     given: Given<'_>,
@@ -26,7 +27,8 @@ pub(in crate::formats) fn with_all_answers(
     Ok(readings)
 }
 
-/// `typed` is what the user said; `given` also has the answers to `depth` questions.
+/// Recursively tries both resolutions of the next ambiguous field. `user_fields` is the user's
+/// mapping, and `context` also has the `depth` resolutions chosen so far.
 fn explore(
     raw: History,
     given: Given<'_>,

@@ -1,14 +1,13 @@
-//! The readings of a file in the order of their likelihood, each with what a user types for it.
+//! Ranks the interpretations of a file by likelihood, and attaches the options that select each.
 
 use super::{Interpretation, Spellings};
 use crate::history::History;
 
-/// A history as the file spells it, and the one in which the spelling says nothing. One of them is
-/// there.
+/// A history with exact and with normalised value encodings. At least one of the two is present.
 pub(super) struct Read {
     pub(super) exact: Option<History>,
     pub(super) alike: Option<History>,
-    /// Whether the spelling of the file makes no sense.
+    /// Whether the normalised encoding is the more likely one.
     pub(super) is_alike: bool,
 }
 
@@ -18,8 +17,8 @@ impl Read {
     }
 }
 
-/// All readings, the likeliest first. Each comes with the options that tell it from the others; the
-/// likeliest one comes first.
+/// Returns all interpretations, most likely first, each with the options that select it.
+/// `candidates` must also have the most likely first.
 pub(super) fn in_order(reads: Vec<(Read, Vec<&'static str>)>) -> Vec<Interpretation> {
     let is_alike = reads.first().is_some_and(|(read, _)| read.is_alike);
     let (mut exact, mut alike) = (Vec::new(), Vec::new());

@@ -1,5 +1,5 @@
-//! Stores that answer a write with the record they made of it, such as `{"value":"a","version":3}`, and
-//! return that record to reads. The register then holds the records.
+//! Handles stores that respond to a write with the record they created, such as
+//! `{"value":"a","version":3}`, and return that record to reads. The register then holds records.
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
@@ -9,10 +9,10 @@ use crate::history::extra_fields::object_fields;
 use crate::history::operation::{Function, KeyId, Operation, Outcome};
 use crate::history::values::ValueId;
 
-/// Most comparisons of a read with a write that got no answer.
+/// Maximum number of comparisons between reads and writes that have no result.
 const COMPARISONS_MAX: usize = 1_000_000;
 
-/// What a write or a compare-and-set was asked to store, and what it answered in that position.
+/// Returns the value that a write or compare-and-set tried to store, and the value it returned.
 fn asked_and_answered(
     history: &History,
     operation: &Operation,
@@ -28,8 +28,8 @@ fn asked_and_answered(
     }
 }
 
-/// Lets each write store the record that it answered, if every value that was read is such a record. A
-/// write without an answer stores the only record around its value that was read.
+/// Replaces each write's value with the record that it returned, if every value read is such a
+/// record. A write without a result gets the only record read that contains its value.
 pub(super) fn adopt_answers(history: &mut History) {
     let is_record = |asked: ValueId, answer: ValueId| {
         answer != asked && !answer.is_by_itself() && {

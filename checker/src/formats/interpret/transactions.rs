@@ -1,4 +1,4 @@
-//! Transactions, recognised by their shape, whatever their function is called.
+//! Recognises transactions by the shape of their values, whatever their function is called.
 
 use super::answers::is_acknowledgement;
 use super::wrapped::is_around;
@@ -10,12 +10,12 @@ use crate::history::values::ValueId;
 use crate::invariants::transfer_accounts;
 use crate::model::ModelChoice;
 
-/// The function of a transaction.
+/// Function name that every recognised transaction gets.
 pub(super) const TXN: &str = "txn";
 
-/// If every operation is invoked with a list of reads, writes and appends, they are transactions. A
-/// register may hold such lists too, but its reads are invoked without one. Where the transactions
-/// belong to groups, the keys of different groups are different keys.
+/// Turns all operations into transactions if each is invoked with a list of micro-operations. A
+/// register may hold such lists too, but its reads are invoked without one. If an operation has a
+/// key of its own, that key becomes a namespace for the keys of its micro-operations.
 pub(super) fn recognise(history: &mut History) {
     let is_one = |argument: ValueId| {
         argument.integer().is_none() && parts(&history.value(argument)).is_some()
@@ -25,7 +25,7 @@ pub(super) fn recognise(history: &mut History) {
     {
         return;
     }
-    // What they were called says nothing more.
+    // The original function names carry no further information.
     history.functions = Names::default();
     let Some(txn) = SmallId::new(history.functions.intern(TXN)) else {
         return;
@@ -49,8 +49,8 @@ pub(super) fn recognise(history: &mut History) {
     }
 }
 
-/// Under a bank model that the user named, every operation on `{from, to, amount}` is a transfer,
-/// whatever the statement behind it is called.
+/// If the user chose a bank model, turns every operation on `{from, to, amount}` into a transfer,
+/// whatever its function is called.
 pub(super) fn recognise_transfers(history: &mut History, model: Option<ModelChoice>) {
     if !matches!(model, Some(ModelChoice::Bank | ModelChoice::OverdraftBank)) {
         return;
@@ -71,8 +71,8 @@ pub(super) fn recognise_transfers(history: &mut History, model: Option<ModelChoi
     history.functions = functions;
 }
 
-/// A write that was answered with null, `"OK"` or its value in another spelling wrote what it was
-/// asked to write.
+/// Restores the invoked value of each transactional write whose result is null, `"OK"`, or the same
+/// value in another spelling.
 pub(super) fn keep_what_was_asked(history: &mut History) {
     if history.functions.find(TXN).is_none() {
         return;
@@ -105,7 +105,7 @@ fn joined(steps: Vec<[&str; 3]>, step: impl Fn([&str; 3]) -> String) -> String {
     format!("[{}]", steps.into_iter().map(step).collect::<Vec<_>>().join(","))
 }
 
-/// The transaction with every part rewritten; another value as it is.
+/// Applies `rewrite` to each known micro-operation. A value that is no transaction is unchanged.
 pub(super) fn rewritten(
     history: &mut History,
     value: ValueId,
@@ -113,7 +113,7 @@ pub(super) fn rewritten(
 ) -> ValueId {
     let text = history.value(value).into_owned();
     let Some(steps) = steps(&text).filter(|_| text.starts_with("[[")) else { return value };
-    // What an unknown step holds is unknown, too.
+    // An unknown micro-operation is kept as it is, since its operands cannot be interpreted.
     let rewritten = joined(steps, |step @ [f, key, of]| match Part::of(f) {
         Some(_) => part(step),
         None => format!("[{f},{key},{of}]"),

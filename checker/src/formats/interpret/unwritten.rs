@@ -1,5 +1,5 @@
-//! Values that were read before anybody had begun to write them, and that a store may therefore have
-//! held before its history began.
+//! Finds values that were read before any write of them was invoked. The store may have held such
+//! values before the history began.
 
 use std::hash::Hash;
 
@@ -12,19 +12,19 @@ use crate::history::micro_operations::parts;
 use crate::history::operation::{Function, KeyId, Operation, Outcome, SmallId};
 use crate::history::values::ValueId;
 
-/// A value that was read before any write of it had begun, be it one that failed: its value has
-/// come from there.
+/// A value that was read before any write of it was invoked. Failed writes count too, since they
+/// explain where the value came from.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Unwritten {
     returned_ns: u64,
-    /// Its key: a name, or JSON text in transactions.
+    /// The key's name, or its JSON text in transactions.
     key: String,
-    /// As JSON text.
+    /// The value as JSON text.
     pub value: String,
 }
 
 impl Unwritten {
-    /// Whether a read had returned null before, which speaks against it as the initial value.
+    /// Returns whether an earlier read returned null, which suggests that this is no initial value.
     pub(crate) fn follows_read_of_null(&self, history: &History) -> bool {
         history.operations.iter().any(|operation| {
             (operation.f, operation.outcome) == (Function::Read, Outcome::Ok)
@@ -33,7 +33,7 @@ impl Unwritten {
         })
     }
 
-    /// The first of each key, in the order of time.
+    /// Returns the earliest unwritten value of each key, in time order.
     pub fn of(history: &History) -> Vec<Unwritten> {
         let is_txn = |operation: &Operation| history.function(operation) == TXN;
         let has_ranges = has_ranges(history);
@@ -41,7 +41,7 @@ impl Unwritten {
             && !has_ranges
             && !history.operations.iter().all(is_txn)
         {
-            // What one kind of operation reads the other may have written.
+            // Transactions may read what the other operations wrote, and vice versa.
             return Vec::new();
         }
         let appended = Appended::of(history);
@@ -52,7 +52,7 @@ impl Unwritten {
                 (operation.key, operation.argument, operation.invoked_ns);
             let returned_ns = operation.returned_ns().filter(|_| operation.outcome == Outcome::Ok);
             match operation.f {
-                // What appends have made was written by them all.
+                // The value of an appended key comes from all its appends, not from a single write.
                 _ if appended.keys.contains(&key) => {}
                 Function::Read => {
                     let seen = operation.observed().filter(|&seen| seen != ValueId::NULL);
@@ -88,7 +88,7 @@ impl Unwritten {
             }
         }
         if has_ranges {
-            // Single keys and ranges are one store.
+            // Single-key operations and range operations act on the same store.
             let as_text = |(key, value): (Option<KeyId>, ValueId)| {
                 let key = key.and_then(|key| history.keys.get(key.index())).unwrap_or_default();
                 (serde_json::Value::from(key).to_string(), history.value(value).into_owned())
@@ -114,12 +114,12 @@ impl Unwritten {
     }
 }
 
-/// Whether normalisation has made transactions of operations on several keys.
+/// Returns whether normalisation turned multi-key operations into transactions.
 pub(crate) fn has_ranges(history: &History) -> bool {
     history.annotations().is_some_and(|annotations| annotations.multi_key_field.is_some())
 }
 
-/// When the values of keys were first written, and when they were read.
+/// The time of the first write, and the times of all reads, of each key-value pair.
 struct Values<K, V> {
     written: FxHashMap<(K, V), u64>,
     read: Vec<(u64, (K, V))>,
@@ -141,7 +141,7 @@ impl<K: Hash + Ord + Clone, V: Hash + Ord> Values<K, V> {
         self.read.extend(returned_ns.zip(what));
     }
 
-    /// The first value of each key that was read before a write of it had begun.
+    /// Returns the first value of each key that was read before any write of it was invoked.
     fn unwritten(mut self) -> Vec<(u64, (K, V))> {
         let written = &self.written;
         self.read.retain(|(returned_ns, what)| {
@@ -154,8 +154,8 @@ impl<K: Hash + Ord + Clone, V: Hash + Ord> Values<K, V> {
     }
 }
 
-/// The history with writes of these values before all else; `None` if its registers cannot be
-/// written alone.
+/// Returns a copy of the history that starts with a write of each unwritten value. Returns `None`
+/// if the history is empty or the writes cannot be represented.
 pub fn with_first_writes(history: &History, unwritten: &[Unwritten]) -> Option<History> {
     let mut history = history.clone();
     let process = history.operations.iter().map(|operation| operation.process).max()?;

@@ -1,9 +1,9 @@
-//! Clients that return more than the value: `{"value":7}`, `[7]` or `"7\n"` where 7 was written.
+//! Detects clients that wrap the value, returning `{"value":7}`, `[7]` or `"7\n"` for a written 7.
 //!
-//! If no read ever returns a value as it was written, and all would after the same
-//! [layers](super::layers) were taken away, the client may have added them. The store may have
-//! changed the values too, so both readings count. One read that has a written value as it was
-//! tells that the client adds nothing.
+//! If no read returns a value exactly as written, but reads match once the same
+//! [layers](super::layers) are stripped, the client may have added those layers. The store may also
+//! have changed the values, so both interpretations are checked. A single read that returns a
+//! written value unchanged shows that the client does not wrap.
 
 use rustc_hash::FxHashSet;
 
@@ -18,45 +18,46 @@ use crate::history::micro_operations::{Part, parts};
 use crate::history::operation::{Function, Operation, Outcome};
 use crate::history::values::{Entry, ValueId};
 
-/// Values that are looked at to find what stands around them.
+/// Number of distinct values that are sampled to detect a wrapper.
 const SAMPLE: usize = 32;
 
-/// Operations at the begin of a history, which tell in most files that clients add nothing.
+/// Number of leading operations to examine first. In most files they already rule out wrapping.
 const FIRST: usize = 4_096;
 
-/// Elements of one list that are looked at.
+/// Number of elements that are sampled from each list.
 const SAMPLE_OF_LIST: usize = 8;
 
-/// Longest value in a message, in characters.
+/// Maximum length of a value quoted in a message.
 const SHOWN_CHARS_MAX: usize = 40;
 
-/// The functions whose values are understood, beside those of [counters](OF_COUNTERS).
+/// Functions whose values this module understands, besides those of [counters](OF_COUNTERS).
 const FUNCTIONS: [&str; 6] = [TXN, "remove", "contains", "enqueue", "dequeue", "drain"];
 
-/// What clients did with a value.
+/// Selects either the values that clients read or those that they wrote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Side {
     Read,
     Written,
 }
 
-/// What the objects of a history hold.
+/// A hypothesis about the data types that the keys of a history hold.
 #[derive(Debug, Clone)]
 struct Objects<'a> {
-    /// The operations that are looked at.
+    /// The operations to examine.
     operations: &'a [Operation],
-    /// What `read` returns is a list of what was added.
+    /// Whether `read` returns the list of added elements.
     are_sets: bool,
-    /// What `read` returns is a number that nobody wrote.
+    /// Whether `read` returns a sum rather than a written value.
     are_counters: bool,
-    /// The keys of transactions that hold lists, as JSON text.
+    /// Transaction keys that are appended to, and so hold lists, as JSON text.
     appended: FxHashSet<String>,
-    /// Those that are written. Of all others `[]` says that they hold nothing.
+    /// Transaction keys that are written. For any other key, `[]` means that the key is empty.
     registers: FxHashSet<String>,
 }
 
 impl<'a> Objects<'a> {
-    /// What they may be, by these operations; nothing if one has values of another kind.
+    /// Returns the hypotheses that fit these operations; none if the history has an unknown
+    /// function.
     fn possible(history: &History, operations: &'a [Operation]) -> Vec<Objects<'a>> {
         let has = |names: &[&str]| names.iter().any(|name| history.functions.find(name).is_some());
         let is_known = |name: &str| FUNCTIONS.contains(&name) || OF_COUNTERS.contains(&name);
@@ -91,8 +92,8 @@ impl<'a> Objects<'a> {
         }
     }
 
-    /// The values that an operation has read or written, as JSON text; those of a read with whether
-    /// they are lists of what was written.
+    /// Calls `visit` with each value, as JSON text, that an operation read or wrote. The flag says
+    /// whether the value is a list of written elements.
     fn values(
         &self,
         history: &History,
@@ -120,7 +121,7 @@ impl<'a> Objects<'a> {
             (Side::Read, "read") => take(self.are_sets, &history.value(value)),
             (Side::Read, "dequeue") => take(false, &history.value(value)),
             (Side::Read, "drain") => take(true, &history.value(value)),
-            // What an addition returns is a number of the counter, unless it repeats the request.
+            // An increment returns the counter's value, unless the result only echoes the argument.
             (Side::Read, f)
                 if self.are_counters && OF_COUNTERS.contains(&f) && value != operation.argument =>
             {
@@ -134,7 +135,7 @@ impl<'a> Objects<'a> {
             }
             (Side::Written, f @ ("write" | "add" | "remove" | "contains" | "enqueue")) => {
                 take(false, &history.value(value));
-                // An element may be what its addition returned.
+                // The result of an `add` or `enqueue` may itself be the stored element.
                 let made = observed.filter(|_| matches!(f, "add" | "enqueue"));
                 if let Some(made) = made.filter(|made| ![value, ValueId::NULL].contains(made)) {
                     take(false, &history.value(made));
@@ -150,7 +151,8 @@ impl<'a> Objects<'a> {
         }
     }
 
-    /// The first values of whole reads, or those of lists.
+    /// Returns the first distinct values of one side: lists if `in_lists` is set, else single
+    /// values.
     fn sample(&self, history: &History, side: Side, in_lists: bool) -> Vec<String> {
         let mut sample: Vec<String> = Vec::new();
         let mut n_values = 0;
@@ -170,20 +172,21 @@ impl<'a> Objects<'a> {
     }
 }
 
-/// Whether an answer is this value, perhaps with something around it.
+/// Returns whether `result` is `value`, either bare or inside a wrapper.
 pub(super) fn is_around(value: &str, answer: &str) -> bool {
     let value = plain(value);
     let is_it = |inner: &str| plain(inner) == value;
     is_it(answer) || !layers_around(answer, false, &is_it).is_empty()
 }
 
-/// Whether something may stand around a value: histories of plain numbers have nothing.
+/// Returns whether any value could be a wrapper. A history of plain numbers has none.
 fn has_layers(history: &History) -> bool {
     let is_more = |entry: &Entry| match entry {
         Entry::Text(text) => text.starts_with(['{', '[', '"']),
         Entry::Pair(..) => true,
     };
-    // A list of two numbers is not stored. Each `cas` has one.
+    // A pair of small integers is not in the value table. Every `cas` has such a pair, so skip
+    // those.
     let is_pair = |operation: &Operation| {
         let seen = operation.observed().filter(|_| operation.f != Function::Cas);
         seen.is_some_and(ValueId::is_small_pair)
@@ -191,8 +194,8 @@ fn has_layers(history: &History) -> bool {
     history.values.entries().iter().any(is_more) || history.operations.iter().any(is_pair)
 }
 
-/// The history with the values alone, and what to say of the first one that changes. `None` if
-/// reads return what was written, or something else altogether.
+/// Returns the history with its values unwrapped, and a message about the first changed value.
+/// Returns `None` if reads return the written values, or something unrelated to them.
 pub(super) fn opened(history: &History) -> Option<(History, String)> {
     if !has_layers(history) {
         return None;
@@ -224,15 +227,15 @@ pub(super) fn opened(history: &History) -> Option<(History, String)> {
     None
 }
 
-/// What stands around values of one kind.
+/// The wrapper that was detected around the read or the written values.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Around {
-    /// Nothing that would make them what was written.
+    /// No wrapper was found whose removal yields the written values.
     Nothing,
-    /// Nothing, as one of them is what was written.
+    /// The values are not wrapped: at least one read matches a write exactly.
     Alone,
     These(Layers),
-    /// There are two ways to take something away, and they leave different values.
+    /// Two different wrappers fit equally well and leave different values.
     Unclear,
 }
 
@@ -241,7 +244,7 @@ impl Around {
         matches!(self, Around::These(_) | Around::Unclear)
     }
 
-    /// What stands around the values that were read.
+    /// Detects the wrapper around the values that were read.
     fn reads(history: &History, objects: &Objects<'_>, in_lists: bool) -> Around {
         let sample = objects.sample(history, Side::Read, in_lists);
         if sample.is_empty() {
@@ -256,7 +259,7 @@ impl Around {
         }
         let seen: FxHashSet<String> =
             sample.iter().flat_map(|value| items(value, in_lists, SAMPLE_OF_LIST)).collect();
-        // In most histories one of the first values that were written is one of them.
+        // In most histories, one of the first written values is among the sampled reads.
         let mut written: FxHashSet<String> = FxHashSet::default();
         for operation in objects.operations {
             let mut is_seen = false;
@@ -271,7 +274,7 @@ impl Around {
         }
         let is_written = |value: &str| written.contains(&plain(value));
         let around = match Around::best(&sample, in_lists, 1, &is_written) {
-            // Nothing but `[]` or `{"value":null}` was read.
+            // The reads may all be wrapped empty values, such as `[]` or `{"value":null}`.
             Around::Nothing if !in_lists && !written.is_empty() => {
                 Around::best(&sample, false, sample.len(), &|value| value == "null")
             }
@@ -287,7 +290,7 @@ impl Around {
         if is_told_apart { Around::Alone } else { around }
     }
 
-    /// What stands around the values that were written, where reads return them alone.
+    /// Detects a wrapper around the written values, for clients whose reads return bare values.
     fn writes(history: &History, objects: &Objects<'_>) -> Around {
         let sample = objects.sample(history, Side::Written, false);
         if !sample.iter().any(|value| value.starts_with(['{', '[', '"'])) {
@@ -303,7 +306,8 @@ impl Around {
         if is_told_apart { Around::Alone } else { Around::best(&sample, false, 1, &is_seen) }
     }
 
-    /// The layers under which most of these values, and at least this many, satisfy `is_wanted`.
+    /// Finds the layers whose removal makes the most sample values, and at least `min_matches`,
+    /// satisfy `is_wanted`.
     pub(super) fn best(
         sample: &[String],
         in_lists: bool,
@@ -337,7 +341,7 @@ impl Around {
     }
 }
 
-/// The value, or up to `count` elements of a list, with each number spelled in one way.
+/// Returns the value, or up to `count` elements of a list, with numbers in canonical spelling.
 fn items(value: &str, in_lists: bool, count: usize) -> Vec<String> {
     if !in_lists {
         return vec![plain(value)];
@@ -346,8 +350,8 @@ fn items(value: &str, in_lists: bool, count: usize) -> Vec<String> {
     items.into_iter().take(count).map(plain).collect()
 }
 
-/// The history without what stands around the values of this side; `around` is for whole values and
-/// for lists.
+/// Returns the history with the values of one side unwrapped, and a message about the change.
+/// `wrappings` has the wrapper of single values, then that of lists.
 fn without_layers(
     history: &History,
     objects: &Objects<'_>,
@@ -368,7 +372,7 @@ fn without_layers(
             let without = inner(is_list, value);
             is_unclear |= *around(is_list) == Around::Unclear;
             is_changed |= without != value;
-            // A value tells more than nothing.
+            // Prefer an example that does not unwrap to null.
             let tells = is_unclear || without != value && without != "null";
             if told.as_ref().is_none_or(|(told, _)| tells && !told) && (tells || without != value) {
                 told = Some((tells, sentence(&operation, side, value, &without)));
@@ -413,7 +417,7 @@ fn sentence(operation: &Operation, side: Side, value: &str, without: &str) -> St
     }
 }
 
-/// Puts the inner values into an operation.
+/// Replaces the values of one side of an operation by their unwrapped form.
 fn change(
     history: &mut History,
     objects: &Objects<'_>,

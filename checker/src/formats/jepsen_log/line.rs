@@ -1,4 +1,4 @@
-//! One line of a log: where its operation stands, and what it says.
+//! Locates and parses the operation in one line of a Jepsen log.
 
 use std::borrow::Cow;
 
@@ -13,36 +13,36 @@ use crate::formats::entry::Entry;
 use crate::history::error::{ReadError, ReadErrorKind};
 use crate::history::event::{EventType, Process};
 
-/// Who logs operations: `jepsen.print` in newer versions.
+/// Names of the loggers that print operations. Newer Jepsen versions use `jepsen.print`.
 const LOGGERS: [&[u8]; 2] = [b"jepsen.util", b"jepsen.print"];
 
-/// What stands between a logger's name and its message. The first is Porcupine's.
+/// Separators between a logger's name and its message. Porcupine's logs use the first.
 const SEPARATORS: [&[u8]; 4] = [b" - ", b": ", b" ", b"\t"];
 
-/// How a line is written.
+/// The layout of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Line {
     OfPorcupine,
     OfJepsen,
-    /// JSON, with the operation in its `message`.
+    /// A JSON object with the operation in its `message` field.
     Json,
-    /// Nothing but the operation.
+    /// A bare operation, as in `history.txt`.
     Row,
 }
 
-/// Where something that may be an operation begins.
+/// The style of a log line and the byte offset at which its operation may start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Place {
     pub(super) line: Line,
     begin: usize,
 }
 
-/// Whether some line may be one that Jepsen logged.
+/// Returns whether the text contains the name of a Jepsen logger that prints operations.
 pub(super) fn has_logger(lines: &[u8]) -> bool {
     LOGGERS.iter().any(|logger| memchr::memmem::find(lines, logger).is_some())
 }
 
-/// Where the message of a line begins that Jepsen logged, or a row of its `history.txt`.
+/// Locates the message in a Jepsen log line or `history.txt` row; `None` for any other line.
 pub(super) fn place(line: &[u8]) -> Option<Place> {
     for logger in LOGGERS {
         let Some(begin) = memchr::memmem::find(line, logger).map(|begin| begin + logger.len())
@@ -62,7 +62,7 @@ pub(super) fn place(line: &[u8]) -> Option<Place> {
     is_row(line).then_some(Place { line: Line::Row, begin: 0 })
 }
 
-/// Whether a line begins with a process and a type.
+/// Returns whether a line starts with a process and an event type.
 fn is_row(line: &[u8]) -> bool {
     let mut words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
     let (Some(process), Some(kind)) = (words.next(), words.next()) else {
@@ -72,7 +72,7 @@ fn is_row(line: &[u8]) -> bool {
     is_process && [&b":invoke"[..], b":ok", b":fail", b":info"].contains(&kind)
 }
 
-/// The operation of a line; `None` if what stands there does not begin like one.
+/// Parses the operation on a line. Returns `None` if the message does not start with a process.
 pub(super) fn entry(
     place: &Place,
     line: &[u8],
@@ -123,8 +123,8 @@ pub(super) fn entry(
             refused(format!("`{}` is not a valid function name", visible(&f.to_string(), 60)))
         })?
         .into();
-    // Jepsen prints the error behind the value, as it is; Porcupine's logs have it in the value's
-    // place.
+    // Jepsen prints the error verbatim after the value; Porcupine's logs put it in place of the
+    // value.
     let behind = text.get(reader.column - place.begin - 1..).unwrap_or_default().trim_ascii();
     let is_error =
         matches!(kind, EventType::Fail | EventType::Info) && matches!(value, Form::Keyword(_));

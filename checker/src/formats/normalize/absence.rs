@@ -1,5 +1,5 @@
-//! Whether a key existed, as reads and deletes report it: 404, `NoSuchKey`, `found: false`, and what a
-//! delete returned.
+//! Interprets how reads and deletes report whether a key existed: 404, `NoSuchKey`, `found: false`,
+//! or the result of a delete.
 
 use rustc_hash::FxHashSet;
 
@@ -12,22 +12,22 @@ use crate::history::values::ValueId;
 use crate::history::vocabulary::Term;
 use crate::model::Value;
 
-/// The name by which `--fields` refers to whatever field holds the result of a delete.
+/// The name by which `--fields` refers to the result of a delete, whichever field holds it.
 const RESULT: &str = "result";
 
-/// How the results of deletes are read.
+/// The meaning of the values that deletes return.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum DeleteResults {
-    /// They say only that the delete was done.
+    /// The result only acknowledges the delete.
     Acknowledgements,
-    /// True or 1 if the key existed.
+    /// The result is `true` or 1 if the key existed.
     Flags,
-    /// The value that was removed.
+    /// The result is the removed value.
     OldValues,
 }
 
 impl Pass<'_> {
-    /// A read or a delete that found no key is a read of nothing.
+    /// Turns each read or delete that found no key into a read of the absent value.
     pub(super) fn apply_absence(&mut self) {
         let written = self.written_values();
         for index in 0..self.history.operations.len() {
@@ -36,7 +36,7 @@ impl Pass<'_> {
             if !(is_read || self.is_delete(&operation)) {
                 continue;
             }
-            // A range or a list of keys is absent in another sense.
+            // For a range or a list of keys, "not found" does not refer to a single key.
             if self.covers_several_keys(&operation) {
                 continue;
             }
@@ -63,7 +63,8 @@ impl Pass<'_> {
         written: &FxHashSet<(Option<KeyId>, ValueId)>,
     ) -> bool {
         if let Some((Term::Absent, word)) = self.answer(operation) {
-            // `fail` says that the operation did not happen, and its error says what it saw.
+            // Ambiguous: `fail` says that the operation did not happen, but its error reports an
+            // observation.
             if operation.outcome == Outcome::Fail && !self.is_given(&word) {
                 self.ask(format!("absent={word}"), format!("fail={word}"));
             }
@@ -73,7 +74,7 @@ impl Pass<'_> {
         if operation.outcome != Outcome::Ok {
             return false;
         }
-        // Some clients return the status in place of the value.
+        // Some clients return the status instead of the value.
         let result = operation.observed().filter(|it| !written.contains(&(operation.key, *it)));
         let text = result.map(|result| self.history.value(result)).unwrap_or_default();
         let is_status = text.starts_with('"')
@@ -81,7 +82,7 @@ impl Pass<'_> {
         is_status || matches!(found, Some("false" | "0"))
     }
 
-    /// A delete that says whether the key existed has observed that.
+    /// Turns the result of each successful delete into an observation of the key's previous state.
     pub(super) fn apply_delete_results(&mut self) {
         let is_done = |operation: &Operation| {
             operation.outcome == Outcome::Ok
@@ -107,7 +108,7 @@ impl Pass<'_> {
                 self.history.annotations_mut().keep_origin(&operation, origin);
             }
             match (reading, text.as_deref(), result) {
-                // It is the condition that failed, and `conditions` reads that.
+                // The delete's condition failed; the `conditions` module interprets that.
                 (_, Some("false" | "0"), _) if self.has_condition(&operation) => {
                     operation.observed = result.unwrap_or(operation.observed);
                 }
@@ -133,7 +134,8 @@ impl Pass<'_> {
         }
     }
 
-    /// What a delete returned, unless that is nothing, a plain `"OK"` or an echo of the request.
+    /// Returns the result of a delete, unless it is null, a plain `"OK"` or an echo of the
+    /// argument.
     fn delete_result(&mut self, index: usize) -> Option<ValueId> {
         let operation = self.history.operations[index];
         let field = self.take(&operation, Term::Deleted).filter(|field| field.json != "null");
@@ -173,7 +175,8 @@ impl Pass<'_> {
         let is_scalar =
             |(_, it): &(&Operation, ValueId)| !history.value(*it).starts_with(['{', '[']);
         let (reading, is_certain) = if all(&["true", "false", "0", "1"]) {
-            // A store that answers every request with the same `true`, 1 or 0 only acknowledges.
+            // If every request returns the same `true`, 1 or 0, the result may be only an
+            // acknowledgement.
             let first = results[0].1;
             let acknowledges = |operation: &Operation| {
                 operation.f == Function::Write
@@ -186,7 +189,7 @@ impl Pass<'_> {
                 is_constant && (is_refusal || history.operations.iter().any(acknowledges));
             (DeleteResults::Flags, !is_doubtful)
         } else if are_written || results.iter().all(is_scalar) {
-            // Small integers may be revisions that happen to equal values.
+            // Small integers may be revisions that happen to equal written values.
             let is_number = results.iter().any(|(_, result)| result.integer().is_some());
             (DeleteResults::OldValues, are_written && !is_number)
         } else {
@@ -198,7 +201,7 @@ impl Pass<'_> {
         reading
     }
 
-    /// Every value that some operation tried to write, with its key.
+    /// Returns every key-value pair that some operation tried to write.
     pub(super) fn written_values(&self) -> FxHashSet<(Option<KeyId>, ValueId)> {
         let written = |operation: &Operation| match operation.f {
             Function::Write => Some((operation.key, operation.argument)),

@@ -1,5 +1,6 @@
-//! Conditional changes. A condition on the value makes a compare-and-set; one on the key's existence
-//! or on its ETag becomes a [`KeyDetail`](crate::history::annotations::KeyDetail).
+//! Normalises conditional writes and deletes. A condition on the value becomes a compare-and-set. A
+//! condition on the key's existence or ETag becomes a
+//! [`KeyDetail`](crate::history::annotations::KeyDetail).
 
 use std::sync::Arc;
 
@@ -18,19 +19,20 @@ use crate::history::vocabulary::{Term, same_name};
 const CONDITIONS: [Term; 5] =
     [Term::Expected, Term::IfMatch, Term::IfVersion, Term::IfAbsent, Term::IfPresent];
 
-/// What the conditions of a file are compared with.
+/// Facts about the whole history that are needed to interpret its conditions.
 struct Observed<'a> {
     /// The field in which the store returns ETags or versions.
     tag_field: Option<&'a str>,
     tags: FxHashSet<(Option<KeyId>, Arc<str>)>,
     values: FxHashSet<(Option<KeyId>, ValueId)>,
-    /// Whether conditional changes that succeed return an acknowledgement.
+    /// Whether some write returns an acknowledgement such as `"OK"`.
     has_acknowledgements: bool,
-    /// Whether reads have a null in the field of the expected value, so that every line has it.
+    /// Whether reads too have a blank expected-value field, which shows that null means "no
+    /// condition".
     is_null_everywhere: bool,
 }
 
-/// An ETag without the quotes and the `W/` of HTTP.
+/// Returns the field's ETag without HTTP's quotes and `W/` prefix.
 fn tag_of(field: Field<'_>) -> Arc<str> {
     let text = name_of(field.json);
     text.strip_prefix("W/").unwrap_or(&text).trim_matches('"').into()
@@ -45,7 +47,7 @@ impl<'a> Pass<'a> {
         self.condition(operation).is_some()
     }
 
-    /// The first condition that an operation has.
+    /// Returns the operation's first condition, if it has any.
     fn condition(&self, operation: &Operation) -> Option<(Term, Field<'a>)> {
         CONDITIONS.into_iter().find_map(|term| {
             let field = self.fields.get(operation, term)?;
@@ -54,7 +56,7 @@ impl<'a> Pass<'a> {
         })
     }
 
-    /// Reports the condition of a change that is not checked.
+    /// Reports the condition of a mutation as unchecked, unless the operation failed.
     pub(super) fn leave_condition_unchecked(&mut self, operation: &Operation) {
         if let Some((term, field)) = self.condition(operation)
             && operation.outcome != Outcome::Fail
@@ -86,8 +88,9 @@ impl<'a> Pass<'a> {
         Ok(())
     }
 
-    /// A write's `version` is usually what the store returned. In stores whose versions count writes
-    /// from 0 it is what the write requires, and then some write has 0, or two have the same.
+    /// Records an ambiguity if `version` may be a precondition. Usually the store returns it. But
+    /// in stores that count writes from 0 the write requires it, and then some write has 0 or two
+    /// writes have the same version.
     fn ask_whether_version_is_condition(&self) {
         let terms = &self.fields.terms;
         let has_other = self.fields.has_any(&[Term::IfMatch, Term::IfVersion]);
@@ -99,7 +102,8 @@ impl<'a> Pass<'a> {
         let version = |operation: &Operation| self.fields.named(operation, name).map(|it| it.json);
         let versions: Vec<_> = changes.map(|change| (change.key, version(change))).collect();
         let mut seen = FxHashSet::default();
-        // A delete may start the count again, and a constant is the version of something else.
+        // A delete may restart the count, and a constant is the version of something other than the
+        // key.
         let has_repeats = versions.iter().any(|it| it.1.is_some() && !seen.insert(it))
             && versions.iter().any(|(_, version)| *version != versions[0].1)
             && !operations.iter().any(|operation| self.is_delete(operation));
@@ -122,7 +126,7 @@ impl<'a> Pass<'a> {
                 .filter_map(|it| Some((it.key, self.returned_tag(it, name)?)))
                 .collect()
         };
-        // Stores return several numbers. The one that conditions quote is the tag.
+        // A store may return several version numbers. The tag is the one that conditions refer to.
         let is_tag =
             |name: &&str| matches!(fields.terms.get(*name), Some(Term::Tag | Term::IfVersion));
         let candidates = fields.table.names().filter(is_tag).map(|name| (name, tags_in(name)));
@@ -156,8 +160,8 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// The tag that the store returned for a value. A write that repeats the tag of its own condition
-    /// has not returned one.
+    /// Returns the tag that the store returned in the field `name`. A write that only echoes the
+    /// tag of its own condition has not returned one.
     fn returned_tag(&self, operation: &Operation, name: &str) -> Option<Arc<str>> {
         let has_value = match operation.f {
             Function::Read => operation.observed() != Some(ValueId::NULL),
@@ -226,7 +230,7 @@ impl<'a> Pass<'a> {
         Ok(())
     }
 
-    /// The value that a change expects. Null may stand for an absent key or for no condition.
+    /// Returns the value that a mutation expects. Null may mean an absent key or no condition.
     fn expected_value(
         &mut self,
         operation: &Operation,
@@ -246,7 +250,8 @@ impl<'a> Pass<'a> {
         Ok(Some(self.absent()))
     }
 
-    /// Records a condition on the tag, or returns the value that it stands for.
+    /// Records a condition on the tag, or returns the expected value that the condition is
+    /// equivalent to.
     fn require_tag(
         &mut self,
         operation: &Operation,
@@ -267,7 +272,7 @@ impl<'a> Pass<'a> {
         }
         match &*tag {
             "*" => annotations.detail_mut(operation, field.name).requires_presence = true,
-            // ZooKeeper's "any version".
+            // In ZooKeeper, -1 matches any version.
             "-1" if !is_known => {}
             "0" if counts || !is_known => return Ok(Some(self.absent())),
             _ if !is_known
@@ -287,8 +292,8 @@ impl<'a> Pass<'a> {
         Ok(None)
     }
 
-    /// Reads the answer of a conditional change. Only a word for a failed condition is an observation:
-    /// a plain `false` may have other reasons.
+    /// Sets the outcome of a conditional mutation from its response. Only an explicit "condition
+    /// failed" counts as an observation, since a plain `false` may have other causes.
     fn apply_refusal(&mut self, operation: &mut Operation, observed: &Observed<'_>) {
         let result = operation.observed().filter(|_| operation.outcome == Outcome::Ok);
         let result = result.filter(|result| *result != operation.argument);
@@ -301,14 +306,14 @@ impl<'a> Pass<'a> {
                 json == "null" && is_status(name, &self.fields.table, self.context.given)
             });
         drop(fields);
-        // An absent key fails every condition but that of being absent.
+        // An absent key fails every condition except "if absent".
         let needs_key = self.fields.get(operation, Term::IfAbsent).is_none_or(|it| !it.is_set());
         match (self.answer(operation).map(|(term, _)| term).or(in_result), text.as_deref()) {
             (Some(Term::Mismatch), _) => self.fail(operation, MISMATCH),
             (Some(Term::Absent), _) if needs_key => self.fail(operation, UNSAID),
             (_, Some("false")) => self.fail(operation, UNSAID),
-            // Redis answers a refused `SET NX` with nil and a refused `SETNX` with 0. So do stores
-            // that return nothing or a status, which leaves the outcome open.
+            // Redis answers a refused `SET NX` with nil and a refused `SETNX` with 0. Other stores
+            // return the same on success, so the outcome is unknown.
             (_, Some(text @ ("0" | "null"))) if text == "0" || observed.has_acknowledgements => {
                 *operation = operation.without_outcome();
             }
@@ -321,7 +326,7 @@ impl<'a> Pass<'a> {
     }
 }
 
-/// A successful condition on a tag that no operation returned cannot be compared with anything.
+/// Describes a successful condition on a tag that no operation returned, which cannot be checked.
 fn unknown_tag(operation: &Operation, field: Field<'_>, is_number: bool) -> UncheckedField {
     let name = visible(field.name, SHOWN_CHARS_MAX);
     let remedy = match is_number {

@@ -1,4 +1,4 @@
-//! The keys and values of an operation on several keys, in the shapes that clients give them.
+//! Extracts the keys and values of a multi-key operation from the shapes that clients use.
 
 use std::collections::BTreeMap;
 
@@ -13,17 +13,17 @@ use crate::history::extra_fields::object_fields;
 use crate::history::operation::{Operation, Outcome};
 use crate::history::vocabulary::same_name;
 
-/// Keys with their values as JSON text.
+/// Key names with their values as JSON text.
 pub(super) type Entries = Vec<(String, String)>;
 
-/// The items of a JSON list.
+/// Splits a JSON array into the text of its items; `None` if it is no array.
 pub(super) fn items(json: &str) -> Option<Vec<&str>> {
     let items: Vec<&RawValue> = serde_json::from_str(json).ok()?;
     Some(items.into_iter().map(RawValue::get).collect())
 }
 
 impl Pass<'_> {
-    /// The name of the key with this JSON text, as the reader of the file gives it.
+    /// Converts a key from JSON text to the name that the file's reader would give it.
     pub(super) fn key_name(&self, json: &str) -> String {
         match self.context.format {
             Format::Edn | Format::PorcupineKv if !self.context.open.has_translated_functions => {
@@ -33,8 +33,8 @@ impl Pass<'_> {
         }
     }
 
-    /// The keys that an operation names, with the values that it read or wrote; `None` if its values
-    /// have no known shape.
+    /// Returns the keys that an operation names, with the values that it read or wrote. Returns
+    /// `None` if the values have no known shape.
     pub(super) fn entries(&self, operation: &Operation) -> Option<Entries> {
         let access = self.access(operation).filter(|_| self.is_key_value)?;
         let is_unanswered = access == Access::Read && operation.outcome != Outcome::Ok;
@@ -65,12 +65,12 @@ impl Pass<'_> {
         Some(keys.zip(values.into_iter().map(str::to_owned)).collect())
     }
 
-    /// The entries of `{"a": 1}`, `[["a", 1]]` or `[{"key": "a", "value": 1}]`.
+    /// Parses `{"a": 1}`, `[["a", 1]]` or `[{"key": "a", "value": 1}]` into key-value pairs.
     fn pairs(&self, json: &str) -> Option<Entries> {
         if json.starts_with('{') {
             let members = object_fields(json.as_bytes()).ok()?;
             return match &members[..] {
-                // A map of EDN whose keys are not names.
+                // An EDN map whose keys are not names is encoded as `{"map": [[key, value], …]}`.
                 [(name, pairs)] if name.as_str() == "map" => self.pairs(pairs.get()),
                 _ => {
                     let key =

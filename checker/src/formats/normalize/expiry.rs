@@ -1,7 +1,7 @@
-//! Keys that expire.
+//! Normalises TTLs and leases.
 //!
-//! A key may vanish at any time after its lifetime, counted from the invocation of its write. It does
-//! not have to: stores expire keys lazily, and by clocks of their own.
+//! A key may vanish at any time after its TTL, counted from the invocation of its write. It need
+//! not vanish, since stores expire keys lazily and by their own clocks.
 
 use super::{Field, Pass};
 use crate::formats::records::{is_observer, name_of};
@@ -11,18 +11,18 @@ use crate::history::vocabulary::{Term, same_name};
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// The units of `--fields unit=`, the coarsest first.
+/// The units that `--fields unit=` accepts, coarsest first.
 const UNITS: [(&str, u64); 4] = [("s", SECOND_NS), ("ms", 1_000_000), ("us", 1_000), ("ns", 1)];
 
-/// A unit under which the history would last longer than this is not a possible one.
+/// Longest plausible history. A time unit that would make the history longer is ruled out.
 const HISTORY_NS_MAX: u64 = 24 * 3_600 * SECOND_NS;
 
-/// The names that say that a key can vanish at any moment. The other names of [`Term::Lease`] hold a
-/// time on the store's clock, or a lifetime in an unknown unit.
+/// Field names that mean that a key can vanish at any moment. The other names of [`Term::Lease`]
+/// hold a time on the store's clock, or a lifetime in an unknown unit.
 const LEASES: [&str; 3] = ["lease", "lease_id", "ephemeral"];
 
 impl<'a> Pass<'a> {
-    /// The field that lets the value of a change expire.
+    /// Returns the TTL or lease field of a mutation that may have taken effect.
     fn expiry(&mut self, operation: &Operation) -> Option<(Term, Field<'a>)> {
         if is_observer(self.history.function(operation)) || self.is_delete(operation) {
             return None;
@@ -33,7 +33,7 @@ impl<'a> Pass<'a> {
         field.filter(|_| operation.outcome != Outcome::Fail)
     }
 
-    /// Reports the expiry of a change that is not checked.
+    /// Reports the TTL or lease of a mutation as unchecked.
     pub(super) fn leave_expiry_unchecked(&mut self, operation: &Operation) {
         if let Some((term, field)) = self.expiry(operation) {
             self.leave_unchecked(operation, field, term);
@@ -68,8 +68,8 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// How many nanoseconds one step of the history's clock is. If the file does not say, the finest
-    /// and the coarsest possible unit are two readings.
+    /// Returns the nanoseconds per tick of the history's clock. If the file names no unit, records
+    /// an ambiguity between the finest and the coarsest plausible unit.
     fn time_unit_ns(&self) -> u64 {
         if !self.context.open.lacks_unit {
             return 1;
@@ -90,7 +90,7 @@ impl<'a> Pass<'a> {
     }
 }
 
-/// The lifetime that a field gives: a number in its unit, or a text such as `"30s"`.
+/// Parses a TTL field: a number in the field's unit, or a string such as `"30s"`.
 fn lifetime_ns(term: Term, field: Field<'_>) -> Option<u64> {
     let text = name_of(field.json);
     let suffixed = |&(name, unit_ns): &(&str, u64)| {

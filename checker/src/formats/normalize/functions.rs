@@ -1,5 +1,5 @@
-//! The functions of a foreign file: drops those that the user ignores, and gives the others the
-//! names of Squall's models.
+//! Normalises the functions in a history from another tool. Drops those that the user ignores, and
+//! renames the others to the names that Squall's models use.
 
 use crate::formats::records::{is_function, translate_functions};
 use crate::formats::text::Open;
@@ -10,8 +10,7 @@ use crate::history::{History, pairing};
 /// The known functions of a key-value store, besides `read`, `write` and `cas`.
 const KEY_VALUE: [&str; 5] = ["get", "put", "delete", "append", "txn"];
 
-/// Removes the operations of ignored functions. Returns their names, each with the number of its
-/// operations.
+/// Removes the operations of ignored functions, and returns the number removed per function.
 pub(in crate::formats) fn drop_ignored(
     history: &mut History,
     given: &FieldNames,
@@ -42,8 +41,8 @@ pub(in crate::formats) fn drop_ignored(
     dropped
 }
 
-/// Translates the names that a fast reader has taken as they are, wherever in the file they first
-/// appear.
+/// Translates the function names that a fast reader left unchanged, including those that first
+/// appear late in the file.
 pub(in crate::formats) fn translate(
     history: &mut History,
     given: &FieldNames,
@@ -66,7 +65,7 @@ pub(in crate::formats) fn translate(
     }
 }
 
-/// Stores call reads and writes `get` and `put` as well. Beside the functions of other models these
+/// Renames `get` and `put` to `read` and `write` in key-value histories. In other models these
 /// names may mean something else.
 pub(in crate::formats) fn rename_get_and_put(history: &mut History) {
     if are_of_key_value_store(history) {
@@ -75,7 +74,7 @@ pub(in crate::formats) fn rename_get_and_put(history: &mut History) {
     }
 }
 
-/// Whether no function belongs to a model other than a key-value store.
+/// Returns whether all known functions in the history belong to a key-value store.
 pub(super) fn are_of_key_value_store(history: &History) -> bool {
     history.functions.iter().all(|name| KEY_VALUE.contains(&name) || !is_function(name))
 }
@@ -93,7 +92,7 @@ fn rename(history: &mut History, pairs: &[(String, String)]) {
     }
 }
 
-/// Models are guessed from the table of functions, so it must hold only those that occur.
+/// Removes unused names from the function table, because the model is inferred from that table.
 pub(super) fn drop_unused_names(history: &mut History) {
     rebuild_table(history, &[]);
 }
@@ -112,7 +111,7 @@ fn rebuild_table(history: &mut History, pairs: &[(String, String)]) {
         };
         history.operations[index].f = *new[slot].get_or_insert_with(|| {
             let renamed = pairs.iter().find(|(theirs, _)| *theirs == old[slot]);
-            // The table gains at most the three names that were not in it.
+            // Cannot overflow in practice: the table gains at most the three built-in names.
             pairing::function(history, renamed.map_or(&old[slot], |(_, ours)| ours))
                 .unwrap_or(function)
         });

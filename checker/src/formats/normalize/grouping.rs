@@ -1,8 +1,8 @@
-//! A column that groups the rows of a file into transactions.
+//! Groups the rows of a file into transactions by a transaction ID column.
 //!
-//! The rows of one process with one identifier are one transaction, in the order of their times. It
-//! lasts from the start of its first row to the end of its last. A `commit` or `abort` row decides its
-//! outcome; where the file has such rows, a transaction without one has an unknown outcome.
+//! The rows of one process with the same ID form one transaction, in time order. It lasts from the
+//! invocation of its first row to the completion of its last. A `commit` or `abort` row decides its
+//! outcome. If the file has commits, a transaction with neither row has an unknown outcome.
 
 use rustc_hash::FxHashMap;
 
@@ -13,7 +13,7 @@ use crate::history::values::ValueId;
 use crate::history::vocabulary::{Term, same_name};
 use crate::sorting::LightSort as _;
 
-/// A row that delimits a transaction.
+/// A statement that starts or ends a transaction.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Control {
     Begin,
@@ -35,8 +35,8 @@ impl<'a> Pass<'a> {
         CONTROLS.into_iter().find(|(_, names)| is_it(names)).map(|(control, _)| control)
     }
 
-    /// Replaces all operations by their transactions. Returns false, and changes nothing, if no two rows
-    /// belong together or some row cannot be a step.
+    /// Replaces all operations by their transactions. Returns false, leaving the operations
+    /// unchanged, if no rows belong together or some row cannot be a micro-operation.
     pub(super) fn group_transactions(&mut self) -> Result<bool, ReadError> {
         if !self.fields.has_any(&[Term::Transaction]) {
             return Ok(false);
@@ -75,7 +75,7 @@ impl<'a> Pass<'a> {
         field.filter(|field| !matches!(field.json, "null" | "\"\"") && !field.json.starts_with('['))
     }
 
-    /// The rows of each transaction. A row without an identifier is a transaction by itself.
+    /// Returns the rows of each transaction. A row without an ID is a transaction by itself.
     fn groups(&mut self) -> Vec<Vec<Operation>> {
         let mut rows = self.history.operations.clone();
         rows.light_sort_by_key(|row| row.invoked_ns);
@@ -92,7 +92,7 @@ impl<'a> Pass<'a> {
                 false => self.history.process_name(row.process).into_owned(),
             };
             let id = (process, field.json);
-            // A rollback after a failed commit still belongs to it.
+            // A rollback after a failed commit still belongs to the same transaction.
             let has_ended = |index: &usize| {
                 let last = groups[*index].last().and_then(|last| self.control(last));
                 matches!(last, Some(Control::Commit | Control::Abort))
@@ -127,7 +127,7 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// The transaction of these rows; `None` if it has no step.
+    /// Builds a transaction from its rows; `None` if it has no micro-operations.
     fn transaction(
         &mut self,
         rows: &[Operation],
@@ -142,7 +142,7 @@ impl<'a> Pass<'a> {
             let key = history.key(row).unwrap_or_default();
             let (f, value) = match history.function(row) {
                 "read" if row.outcome == Outcome::Ok => ("r", row.observed),
-                // The other statements of a transaction may outlive one that failed.
+                // A transaction may commit although one of its statements failed.
                 _ if row.outcome == Outcome::Fail && outcome != Outcome::Fail => continue,
                 "write" => ("w", row.argument),
                 "append" => ("append", row.argument),

@@ -1,4 +1,4 @@
-//! What normalisation did not understand: it is listed in the verdict, or refused with `--strict`.
+//! Reports what normalisation did not understand. The verdict lists it, and `--strict` rejects it.
 
 use super::{SHOWN_CHARS_MAX, answer_term, is_status};
 use crate::escape::visible;
@@ -11,17 +11,17 @@ use crate::history::vocabulary::same_name;
 use crate::history::{History, Mark};
 use crate::model::ModelChoice;
 
-/// The extra fields that models read themselves.
+/// Extra fields that the models read directly.
 const MODEL_FIELDS: [&str; 2] = ["final", "seek_to_beginning"];
 
-/// Most names in one message.
+/// Maximum number of names listed in one message.
 const SHOWN_MAX: usize = 20;
 
 fn refusal(message: String) -> ReadError {
     ReadError { line: 1, column: None, operation: None, kind: ReadErrorKind::Meaning(message) }
 }
 
-/// Names for a message: `a`, `b` and 3 more.
+/// Formats names for a message, as in "`a`, `b` and 3 more".
 pub(crate) fn listed(names: &[impl AsRef<str>]) -> String {
     let shown = names.iter().take(SHOWN_MAX);
     let shown: Vec<String> =
@@ -32,7 +32,7 @@ pub(crate) fn listed(names: &[impl AsRef<str>]) -> String {
     }
 }
 
-/// The extra fields of a normalised history that nothing has used and the user does not ignore.
+/// Returns the extra fields that normalisation did not use and the user did not explicitly ignore.
 pub(in crate::formats) fn ignored_fields(history: &History, given: &FieldNames) -> Vec<String> {
     let is_used = |name: &str| {
         history.annotations().is_some_and(|annotations| annotations.applied_fields.contains(name))
@@ -41,7 +41,7 @@ pub(in crate::formats) fn ignored_fields(history: &History, given: &FieldNames) 
             || MODEL_FIELDS.iter().any(|known| same_name(known, name))
     };
     let table = history.extra_field_table();
-    // Readers also store a list of keys, and a status such as 404, beside their usual meaning.
+    // Readers interpret a key list or a status such as 404, and also store it as an extra field.
     let is_stored_twice = |name: &str, json: &str| {
         given.is_key(name) && json.starts_with('[')
             || is_status(name, &table, given)
@@ -52,9 +52,11 @@ pub(in crate::formats) fn ignored_fields(history: &History, given: &FieldNames) 
     names.filter(|_| !given.is_verbatim()).map(|(name, _)| name.to_owned()).collect()
 }
 
+/// Checks that the file has every name in `--fields`. `dropped` lists the ignored functions that
+/// the file had.
+///
 /// # Errors
-/// If `--fields` names something that the file does not have. `dropped` are the ignored functions that
-/// it has.
+/// Fails at the first name that the file lacks.
 pub(in crate::formats) fn check_given_names(
     history: &History,
     given: &FieldNames,
@@ -79,8 +81,10 @@ pub(in crate::formats) fn check_given_names(
     Ok(())
 }
 
+/// Enforces `--strict`.
+///
 /// # Errors
-/// If the file has anything that is neither understood nor ignored, or more than one reading.
+/// Fails if anything in the file is neither understood nor ignored, or if the file is ambiguous.
 pub(in crate::formats) fn check_strictly(
     all: &Interpretations,
     open: &Open,
@@ -144,8 +148,8 @@ fn first_doubt(all: &Interpretations, open: &Open) -> Option<String> {
     cut.or(skipped).or(doubt).or(model).or_else(|| second_reading(all))
 }
 
-/// The options that choose between the first two readings. Lines that only break ties between equal times
-/// contradict nothing, so both of those orders are checked as usual.
+/// Describes how to choose between the main interpretation and the first alternative. An order that
+/// only breaks ties between equal times contradicts nothing, so it is checked and not reported.
 fn second_reading(all: &Interpretations) -> Option<String> {
     let only_in = |flags: &[&'static str], others: &[&'static str]| -> Vec<&'static str> {
         flags.iter().filter(|flag| !others.contains(flag)).copied().collect()

@@ -1,20 +1,20 @@
-//! Normalisation: gives the fields and answers of a foreign file their meaning, whichever reader
-//! has read it.
+//! Normalisation interprets the extra fields and the responses in a history from another tool,
+//! whichever reader parsed it.
 //!
 //! | module | turns | into |
 //! |---|---|---|
 //! | [`functions`] | other names of functions, ignored functions | Squall's names |
 //! | [`nested`] | `"options":{"nx":true}` | the field `options.nx` |
-//! | [`absence`] | 404, `found: false`, the result of a delete | reads of nothing, conditional deletes |
+//! | [`absence`] | 404, `found: false`, the result of a delete | reads of null, conditional deletes |
 //! | [`grouping`] | a column with the transaction | transactions |
 //! | [`conditions`] | `expected`, `nx`, `if_match` | compare-and-sets, [`KeyDetail`]s |
 //! | [`expiry`] | `ttl`, `lease` | [`KeyDetail`]s |
 //! | [`ranges`] | ranges and lists of keys | transactions over all keys concerned |
 //! | [`leftovers`] | everything else | a list in the verdict, or a refusal with `--strict` |
 //!
-//! Only names of the [vocabulary](crate::history::vocabulary) and of `--fields` count. Where one of
-//! them can mean two things, normalisation asks a [`Question`]: the file is then read once for each
-//! answer, and the verdict is unknown if the two differ.
+//! Only names in the [vocabulary](crate::history::vocabulary) or in `--fields` are interpreted. If
+//! a name can mean two things, normalisation records a [`FieldAmbiguity`]. The file is then read
+//! once for each meaning, and the verdict is unknown if the two results differ.
 //!
 //! [`KeyDetail`]: crate::history::annotations::KeyDetail
 
@@ -47,23 +47,23 @@ use crate::history::pairing;
 use crate::history::values::{DEPTH_MAX, ValueId};
 use crate::history::vocabulary::{Term, answer_words};
 
-/// Longest name of the file in a message, in characters.
+/// Maximum length of a name from the file when it is quoted in a message.
 const SHOWN_CHARS_MAX: usize = 40;
 
-/// The two items of `--fields` that settle an ambiguous field, the more likely one first.
+/// Two alternative `--fields` items that resolve an ambiguous field, the more likely one first.
 pub(super) type Question = [String; 2];
 
-/// What normalisation knows besides the history.
+/// The inputs of normalisation other than the history.
 #[derive(Clone, Copy)]
 pub(super) struct Context<'a> {
     pub(super) given: &'a FieldNames,
     pub(super) format: Format,
     pub(super) open: &'a Open,
-    /// The first question that was asked. Normalisation goes on with its first answer.
+    /// The first ambiguity found. Normalisation continues with its more likely meaning.
     pub(super) question: &'a RefCell<Option<Question>>,
 }
 
-/// Whether [`apply`] has anything to do. For most histories it does not look at an operation.
+/// Returns whether [`apply`] has anything to do. Looks only at name tables, not at operations.
 pub(super) fn is_needed(history: &History, given: &FieldNames) -> bool {
     let table = history.extra_field_table();
     let is_applied = |name: &str| {
@@ -75,10 +75,10 @@ pub(super) fn is_needed(history: &History, given: &FieldNames) -> bool {
             || history.error_kinds.iter().any(|kind| answer_term(kind, given).is_some()))
 }
 
-/// Applies the meaning of all recognised fields and answers.
+/// Applies the meaning of all recognised fields and responses to the history.
 ///
 /// # Errors
-/// With the line, if a value is nested too deeply or the ranges cover too many keys.
+/// Fails if a value is nested too deeply or the ranges cover too many keys.
 pub(super) fn apply(history: &mut History, context: Context<'_>) -> Result<(), ReadError> {
     if !is_needed(history, context.given) {
         return Ok(());
@@ -107,7 +107,7 @@ pub(super) fn apply(history: &mut History, context: Context<'_>) -> Result<(), R
     Ok(())
 }
 
-/// Whether an extra field holds the status or the error of its operation.
+/// Returns whether an extra field holds the status or the error of its operation.
 fn is_status(name: &str, table: &ExtraFields, given: &FieldNames) -> bool {
     !given.ignores(name)
         && (given.is_status(name) || table.status_names.iter().any(|it| it == name))
@@ -118,7 +118,7 @@ fn field_term(name: &str, given: &FieldNames) -> Option<Term> {
     named.or_else(|| Term::from_field(name)).filter(|_| !given.ignores(name))
 }
 
-/// What a status or an error means, and the word in it that says so.
+/// Returns the meaning of a status or error text, and the word in the text that carries it.
 fn answer_term<'t>(text: &'t str, given: &FieldNames) -> Option<(Term, &'t str)> {
     if answer_words(text).any(|word| given.calls_it_failure(word)) {
         return None;
@@ -129,13 +129,13 @@ fn answer_term<'t>(text: &'t str, given: &FieldNames) -> Option<(Term, &'t str)>
     })
 }
 
-/// The extra fields of a file, with the meanings of their names.
+/// The extra fields of a file, and the vocabulary term of each recognised field name.
 struct Fields {
     table: Arc<ExtraFields>,
     terms: FxHashMap<String, Term>,
 }
 
-/// One field of one operation.
+/// The name and JSON value of one extra field of an operation.
 #[derive(Debug, Clone, Copy)]
 struct Field<'a> {
     name: &'a str,
@@ -143,7 +143,8 @@ struct Field<'a> {
 }
 
 impl Field<'_> {
-    /// Whether it says more than that its feature is off. Many recorders write every field always.
+    /// Returns whether the value enables the feature. Many recorders write every field, even if
+    /// unused.
     fn is_set(self) -> bool {
         !matches!(self.json, "null" | "false" | "\"\"" | "0" | "\"0\"" | "-1")
     }
@@ -154,7 +155,7 @@ impl Fields {
         self.terms.values().any(|term| terms.contains(term))
     }
 
-    /// An operation's field with this meaning. One that is null counts only if there is no other.
+    /// Returns the operation's field with this meaning, preferring one that is not null.
     fn get(&self, operation: &Operation, term: Term) -> Option<Field<'_>> {
         let fields = self.table.of_operation(operation).map(|(name, json)| Field { name, json });
         let fields = fields.filter(|field| self.terms.get(field.name) == Some(&term));
@@ -167,18 +168,18 @@ impl Fields {
     }
 }
 
-/// One normalisation of one history.
+/// The state of the normalisation of one history.
 struct Pass<'a> {
     history: &'a mut History,
     context: Context<'a>,
     fields: &'a Fields,
-    /// Whether no function belongs to another model.
+    /// Whether all known functions in the history belong to a key-value store.
     is_key_value: bool,
-    /// Whether any name in the file may speak of several keys.
+    /// Whether any field or function name may denote a multi-key operation.
     may_have_ranges: bool,
-    /// Whether a list in the field of the key may stand for several keys.
+    /// Whether a list in the key field may denote several keys rather than one composite key.
     lists_may_be_several_keys: bool,
-    /// When the operation that ends on a line got its error.
+    /// Completion time of each `info` event, by line number.
     info_times: FxHashMap<u64, u64>,
 }
 
@@ -187,7 +188,7 @@ impl<'a> Pass<'a> {
         self.context.question.borrow_mut().get_or_insert([likely, other]);
     }
 
-    /// An operation's field with this meaning, which then counts as understood.
+    /// Returns the operation's field with this meaning, and marks the field as applied.
     fn take(&mut self, operation: &Operation, term: Term) -> Option<Field<'a>> {
         let field = self.fields.get(operation, term)?;
         self.mark_applied(field.name);
@@ -201,12 +202,12 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Whether the user has said what a field means.
+    /// Returns whether `--fields` defines the meaning of this name.
     fn is_given(&self, name: &str) -> bool {
         self.context.given.term(name).is_some()
     }
 
-    /// The status or error of an operation, if the vocabulary has it, and its word.
+    /// Returns the meaning of an operation's status or error, and the word that carries it.
     fn answer(&mut self, operation: &Operation) -> Option<(Term, String)> {
         let given = self.context.given;
         let owned = |text: &str| answer_term(text, given).map(|(term, it)| (term, it.to_owned()));
@@ -221,8 +222,8 @@ impl<'a> Pass<'a> {
         owned(self.history.error_kind(operation)?)
     }
 
-    /// Gives an operation that the store has answered a definite outcome. Returns false if the time of
-    /// the answer is unknown.
+    /// Sets a definite outcome on an operation. Returns false, and changes nothing, if the time of
+    /// the response is unknown.
     fn complete(&self, operation: &mut Operation, outcome: Outcome) -> bool {
         if operation.returned_ns == NEVER_NS {
             let time_ns = operation.complete_line().and_then(|line| self.info_times.get(&line));
@@ -240,7 +241,7 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// The value of a key that does not exist.
+    /// Returns the value that represents a missing key in this format.
     fn absent(&mut self) -> ValueId {
         match self.context.format {
             Format::PorcupineKv => self.history.values.intern("\"\"").unwrap_or(ValueId::NULL),
@@ -261,13 +262,13 @@ impl<'a> Pass<'a> {
         self.history.function(operation) == "delete"
     }
 
-    /// Whether an operation is a write, a compare-and-set or a delete of a key-value store.
+    /// Returns whether an operation is a write, compare-and-set or delete on a key-value store.
     fn is_key_change(&self, operation: &Operation) -> bool {
         self.is_key_value
             && (matches!(operation.f, Function::Write | Function::Cas) || self.is_delete(operation))
     }
 
-    /// Makes a transaction of an operation.
+    /// Turns an operation into a transaction with these invoked and completed micro-operations.
     fn make_transaction(
         &mut self,
         operation: &mut Operation,
@@ -285,7 +286,7 @@ impl<'a> Pass<'a> {
         Ok(())
     }
 
-    /// Records that a field of an operation has a meaning which no checker applies there.
+    /// Records that an operation has a recognised field whose meaning no checker can apply to it.
     fn leave_unchecked(&mut self, operation: &Operation, field: Field<'_>, term: Term) {
         let (what, may_forbid, may_excuse) = match term {
             Term::Ttl | Term::TtlMs | Term::Lease => ("an expiry time", false, true),
@@ -306,7 +307,7 @@ impl<'a> Pass<'a> {
         self.history.annotations_mut().leave_unchecked(field);
     }
 
-    /// A delete that is left is a write of nothing.
+    /// Turns the remaining deletes into writes of the absent value, and prunes the function table.
     fn finish(&mut self) {
         let absent = self.absent();
         for index in 0..self.history.operations.len() {
@@ -324,7 +325,7 @@ impl<'a> Pass<'a> {
     }
 }
 
-/// One step of a transaction as JSON text.
+/// Formats one micro-operation as JSON text.
 fn step(f: &str, key: &str, value: &str) -> String {
     format!("[\"{f}\",{},{value}]", serde_json::Value::from(key))
 }

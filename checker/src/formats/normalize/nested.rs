@@ -1,4 +1,4 @@
-//! Conditions, lifetimes and ranges inside an object of unknown meaning, such as
+//! Flattens conditions, TTLs and ranges that are nested in an unrecognised object, such as
 //! `"headers":{"If-Match":"e1"}` or `"options":{"nx":true}`.
 
 use crate::formats::FieldNames;
@@ -6,7 +6,8 @@ use crate::history::History;
 use crate::history::extra_fields::object_fields;
 use crate::history::vocabulary::Term;
 
-/// Whether a name is unambiguous enough to count at any depth. A `version` or a `limit` is not.
+/// Returns whether a name is specific enough to recognise at any depth, unlike `version` or
+/// `limit`.
 fn is_request_option(name: &str) -> bool {
     use Term::{Expected, IfAbsent, IfMatch, IfPresent, Lease, RangeEnd, Ttl, TtlMs};
     matches!(
@@ -15,7 +16,7 @@ fn is_request_option(name: &str) -> bool {
     )
 }
 
-/// Replaces each extra field that is an object with such a member by its members, as `headers.If-Match`.
+/// Replaces each object that contains a request option by its members, as in `headers.If-Match`.
 pub(in crate::formats) fn open_objects(history: &mut History, given: &FieldNames) {
     let members = |name: &str, json: &str| {
         (json.starts_with('{') && !given.ignores(name) && given.term(name).is_none())

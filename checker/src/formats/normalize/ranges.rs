@@ -1,7 +1,7 @@
-//! Operations on a range of keys or on a list of keys.
+//! Normalises operations on a key range or a list of keys.
 //!
-//! Each becomes a transaction, so it must take effect at one moment. A range stands for every key in it
-//! that the history names anywhere: a scan has read nothing from those that it did not return.
+//! Each becomes a transaction, so it must take effect atomically. A range covers every key in it
+//! that appears anywhere in the history: a scan has read null from each key that it did not return.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -15,10 +15,10 @@ use crate::history::error::{ReadError, ReadErrorKind};
 use crate::history::operation::{Operation, Outcome};
 use crate::history::vocabulary::{Term, same_name};
 
-/// Most steps of all these transactions together: about a gigabyte of memory.
+/// Limit on the total number of generated micro-operations, about a gigabyte of memory.
 const STEPS_MAX: usize = 20_000_000;
 
-/// What an operation does to each of its keys.
+/// The action that an operation performs on each of its keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Access {
     Read,
@@ -26,7 +26,7 @@ pub(super) enum Access {
     Delete,
 }
 
-/// Functions that act on several keys by their name.
+/// Function names that denote multi-key operations.
 const BATCHES: [(Access, &[&str]); 3] = [
     (Access::Read, &["scan", "range", "list", "get_range", "mget", "multi_get", "batch_get"]),
     (Access::Write, &["mset", "mput", "multi_put", "batch_put"]),
@@ -38,28 +38,28 @@ fn batch_access(name: &str) -> Option<Access> {
     BATCHES.into_iter().find(|(_, names)| is_it(names)).map(|(access, _)| access)
 }
 
-/// Whether a function acts on several keys by its name.
+/// Returns whether a function name denotes a multi-key operation, such as `scan` or `mset`.
 pub(super) fn is_batch(name: &str) -> bool {
     batch_access(name).is_some()
 }
 
-/// Whether a function reads several keys by its name.
+/// Returns whether a function name denotes a multi-key read, such as `scan` or `mget`.
 pub(in crate::formats) fn is_batch_read(name: &str) -> bool {
     batch_access(name) == Some(Access::Read)
 }
 
-/// Whether some field or function of a file may speak of several keys.
+/// Returns whether any field or function of the file may denote several keys.
 pub(super) fn may_occur(history: &History, fields: &Fields, given: &FieldNames) -> bool {
     fields.has_any(&[Term::RangeEnd, Term::RangeLast, Term::Prefix, Term::Keys])
         || fields.table.names().any(|name| given.is_key(name))
         || history.functions.iter().any(is_batch)
 }
 
-/// The keys of a range.
+/// A range of keys, bounded by an end key, a prefix or both.
 struct KeyRange {
     start: String,
     prefix: Option<String>,
-    /// The bound, and whether it belongs to the range.
+    /// The upper bound, and whether it is inclusive.
     end: Option<(String, bool)>,
     /// Whether keys are compared as integers, not byte by byte.
     is_numeric: bool,
@@ -101,7 +101,7 @@ impl<'a> Pass<'a> {
         terms.into_iter().find_map(field).filter(|_| !is_write)
     }
 
-    /// The field that lists the keys of an operation, unless that list is the name of one key.
+    /// Returns the field that lists an operation's keys, unless the list is a single composite key.
     pub(super) fn key_list(&self, operation: &Operation) -> Option<Field<'a>> {
         let given = self.context.given;
         let mut fields = self.fields.table.of_operation(operation);
@@ -115,7 +115,7 @@ impl<'a> Pass<'a> {
         (is_certain || self.lists_may_be_several_keys).then_some(Field { name, json })
     }
 
-    /// Whether every read and write with a list as its key has one value for each item.
+    /// Returns whether every read and write whose key is a list has one value per list item.
     pub(super) fn do_key_lists_match_values(&self) -> bool {
         let matches = |operation: &Operation| {
             let mut fields = self.fields.table.of_operation(operation);
@@ -200,7 +200,8 @@ impl<'a> Pass<'a> {
         Ok(())
     }
 
-    /// `["users", 7]` may be one key. It is two if one of them is also a key by itself.
+    /// Records an ambiguity if a list such as `["users", 7]` may be one composite key. It is
+    /// certainly several keys if one of its items also occurs as a key by itself.
     fn ask_whether_lists_are_keys(&self, ranges: &[usize], single_keys: &BTreeSet<String>) {
         let operations = ranges.iter().map(|&index| &self.history.operations[index]);
         let operations = operations.filter(|operation| !is_batch(self.history.function(operation)));
@@ -215,7 +216,8 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// How many keys a delete removed is an observation that a transaction cannot hold.
+    /// Stores the number of keys that a delete removed as an annotation, since micro-operations
+    /// cannot express it.
     fn keep_count(&mut self, operation: &Operation, access: Access) {
         let result = operation.observed().filter(|result| result.integer().is_some());
         let field = self.fields.get(operation, Term::Deleted).filter(|it| it.json != "null");
@@ -242,7 +244,7 @@ impl<'a> Pass<'a> {
         let key = self.history.key(operation).unwrap_or_default().to_owned();
         let start = start.map_or(key, |start| self.key_name(start.json));
         let bound = self.key_name(field.json);
-        // Only etcd's name says whether the bound belongs to the range.
+        // Only etcd's `range_end` is known to be exclusive.
         let is_certain = same_name(field.name, "range_end") || self.is_given(field.name);
         if term == Term::RangeEnd && !is_certain && all_keys.contains(&bound) {
             self.ask(format!("range_end={}", field.name), format!("range_last={}", field.name));
@@ -252,7 +254,7 @@ impl<'a> Pass<'a> {
             prefix.map(|it| if it.json == "true" { start.clone() } else { self.key_name(it.json) });
         KeyRange {
             is_numeric: field.json.parse::<i128>().is_ok(),
-            // To etcd a zero byte is no bound.
+            // In etcd, a zero byte means no upper bound.
             end: (term != Term::Prefix && bound != "\0")
                 .then_some((bound, term == Term::RangeLast)),
             start,
@@ -260,8 +262,9 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Adds the keys of a range that an operation did not return. A read that reached its limit covers
-    /// only the keys between those that it returned, since it may have run in either direction.
+    /// Adds a null entry for each key in the range that the operation did not return. A read that
+    /// reached its limit covers only the keys between those returned, since it may have run in
+    /// either direction.
     fn add_missing_keys(
         &mut self,
         operation: &Operation,
@@ -278,7 +281,7 @@ impl<'a> Pass<'a> {
             let has = |order: Ordering| returned.iter().any(|it| range.compare(it, key) == order);
             !is_cut || (has(Ordering::Greater) && (is_ascending || has(Ordering::Less)))
         };
-        // A key outside the range cannot have been returned, whatever it holds.
+        // A returned key outside the range is also read as null, since the scan must not return it.
         let outside = returned.iter().filter(|key| !range.contains(key));
         let missing = all_keys.iter().filter(|key| range.contains(key) && !returned.contains(*key));
         let missing = missing.filter(|key| is_covered(key));

@@ -1,4 +1,4 @@
-//! A process does one thing at a time, in files where a line is a whole operation.
+//! Checks that the operations of each process do not overlap, in files with one operation per line.
 
 use rustc_hash::FxHashMap;
 
@@ -7,29 +7,29 @@ use crate::history::error::ReadErrorKind;
 use crate::history::operation::{NEVER_NS, Operation};
 use crate::sorting::LightSort as _;
 
-/// Processes below this have a place of their own in an array, the others are looked up.
+/// Process numbers below this limit index an array; larger ones use a hash map.
 const DENSE: u64 = 1 << 20;
 
-/// Until when each process is busy, as far as the lines have been read.
+/// Tracks the latest operation of each process to detect overlapping operations.
 #[derive(Default)]
 pub(super) struct Processes {
     dense: Vec<Busy>,
-    /// Never iterated: its order is nobody's.
+    /// Never iterated, so the hash order cannot affect results.
     sparse: FxHashMap<u64, Busy>,
     last_invoked_ns: u64,
-    /// Whether some line begins before the line above it, so that only the end can tell.
+    /// Whether the lines are not sorted by invocation time, which defers the check to `finish`.
     unordered: bool,
 }
 
 #[derive(Clone, Copy, Default)]
 struct Busy {
     until_ns: u64,
-    /// The line of its last operation; 0 if there is none.
+    /// Line of the operation; 0 if the process has had none.
     line: u32,
 }
 
 impl Processes {
-    /// Takes the operation of the next line.
+    /// Checks the next operation against the previous operation of its process.
     pub(super) fn take(
         &mut self,
         history: &History,
@@ -55,10 +55,10 @@ impl Processes {
         refuse_overlap(history, before, operation)
     }
 
-    /// Judges what the order of the lines could not.
+    /// Checks all operations for overlaps if the lines turned out to be unsorted.
     ///
     /// # Errors
-    /// With the line.
+    /// Returns the line and kind of the first overlap.
     pub(super) fn finish(&self, history: &History) -> Result<(), (u64, ReadErrorKind)> {
         if !self.unordered {
             return Ok(());

@@ -1,4 +1,5 @@
-//! One line, read by hand if it is spelled as `histgen` spells it, and by serde if not.
+//! Parses one operation line: by hand if it is spelled exactly as `histgen` writes it, otherwise
+//! with serde.
 
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
@@ -11,17 +12,16 @@ use crate::history::pairing::TIME_NS_MAX;
 use crate::history::values::ValueId;
 use crate::scanner::{Cursor, Span};
 
-/// A line of the usual spelling with which nothing is wrong in itself.
+/// An operation line that the fast path has parsed and found well-formed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Row {
-    /// The operation but for its key and lines. The two values of a `cas` stand as its argument and
-    /// what it observed: they are made a pair when the line is taken up, since pairs are numbered
-    /// in the order of the file.
+    /// The operation without its key and line numbers. A `cas` holds its two values in `argument`
+    /// and `observed` until the row is added, because pairs are interned in file order.
     pub(super) operation: Operation,
     pub(super) key: Span,
 }
 
-/// A line of any spelling.
+/// An operation line in any spelling, parsed by serde.
 #[derive(Debug, Deserialize)]
 pub(super) struct SlowRow<'a> {
     #[serde(borrow, rename = "proc")]
@@ -30,19 +30,19 @@ pub(super) struct SlowRow<'a> {
     pub(super) f: Text<'a>,
     #[serde(borrow, default)]
     pub(super) key: Option<Text<'a>>,
-    /// `None` only if it is missing; `null` is a value.
+    /// `None` only if the field is missing; `null` is a value.
     #[serde(borrow, default, deserialize_with = "present")]
     pub(super) arg: Option<&'a RawValue>,
     #[serde(borrow, default, deserialize_with = "present")]
     pub(super) res: Option<&'a RawValue>,
     #[serde(rename = "inv")]
     pub(super) invoked_ns: u64,
-    /// `null` is an unknown outcome; a line without it says nothing and is an error.
+    /// `null` means an unknown outcome. A missing field is an error.
     #[serde(rename = "ret", deserialize_with = "returned")]
     pub(super) returned_ns: Option<u64>,
 }
 
-/// Some recorders write -1 or the largest number where nothing returned.
+/// Deserialises `ret`. Some recorders write -1 or the largest integer if the call never returned.
 fn returned<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
     let Some(number) = Option::<Number>::deserialize(deserializer)? else { return Ok(None) };
     if number.as_i64() == Some(-1)
@@ -64,8 +64,8 @@ fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'de Raw
 }
 
 impl Row {
-    /// The line that begins at `begin` of `piece` and where the one after it begins; `None` unless
-    /// it is spelled as usual and ends there.
+    /// Parses the line at offset `begin` and returns it with the offset of the next line. Returns
+    /// `None` unless the line is complete and in the canonical spelling.
     #[inline]
     pub(super) fn parse(piece: &[u8], begin: usize) -> Option<(Row, usize)> {
         let mut cursor = Cursor::new(piece, begin);
@@ -127,7 +127,7 @@ impl Row {
     }
 }
 
-/// What a write writes; what a `cas` writes and what it expects.
+/// Parses `arg` into the written value and, for a `cas`, the expected value.
 #[inline]
 fn arg(cursor: &mut Cursor<'_>, f: Function) -> Option<(ValueId, ValueId)> {
     match cursor.peek()? {
@@ -145,12 +145,12 @@ fn arg(cursor: &mut Cursor<'_>, f: Function) -> Option<(ValueId, ValueId)> {
     }
 }
 
-/// What a read saw, or whether a `cas` was done.
+/// Parses `res` into the value read or, for a `cas`, the success flag.
 #[inline]
 fn res(cursor: &mut Cursor<'_>, f: Function) -> Option<(ValueId, Option<bool>)> {
     match cursor.peek()? {
         b'n' => cursor.literal(b"null").map(|()| (ValueId::NULL, None)),
-        // A read that saw `true` saw a value; only serde's way interns it.
+        // For a read, `true` is a value, and only the serde path can intern it.
         b't' if f == Function::Cas => cursor.literal(b"true").map(|()| (ValueId::NULL, Some(true))),
         b'f' if f == Function::Cas => {
             cursor.literal(b"false").map(|()| (ValueId::NULL, Some(false)))

@@ -1,12 +1,12 @@
-//! Transactions as text, one call a line: `w(1,10,0,1)` writes 10 to key 1 in transaction 1 of
-//! session 0. PolySI, Plume and others that judge transactions read and write such files.
+//! Reads the text format of PolySI, Plume and other transaction checkers. Each line is one call:
+//! `w(1,10,0,1)` writes 10 to key 1 in transaction 1 of session 0.
 //!
-//! The lines of a transaction stand together. No line says when anything happened: known is the
-//! order of each session. A 0 that nobody writes is what keys hold before any write.
+//! The lines of a transaction are adjacent. There are no timestamps, so only session order is
+//! known. Unless some call writes 0, a 0 is the initial value of every key.
 
 use super::record::Record;
 
-/// One line.
+/// One `r(…)` or `w(…)` line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Call {
     is_write: bool,
@@ -32,21 +32,21 @@ impl Call {
     }
 }
 
-/// Whether a file consists of such lines, as far as its begin shows it.
+/// Returns whether all complete lines at the start of a file are `r(…)` or `w(…)` calls.
 pub(super) fn are_in(head: &str) -> bool {
     let is_whole = head.ends_with('\n');
     let mut lines: Vec<&str> = head.lines().filter(|line| !line.trim().is_empty()).collect();
-    // The last one may be cut.
+    // The last line may be truncated.
     if !is_whole && lines.len() > 1 {
         lines.pop();
     }
     !lines.is_empty() && lines.into_iter().all(|line| Call::of(line).is_some())
 }
 
-/// The transactions of such a file.
+/// Parses a file of calls into one record per transaction.
 ///
 /// # Errors
-/// With the line, if it is no such call.
+/// Returns the number of the first malformed line, and a message.
 pub(super) fn records(text: &str) -> Result<Vec<Record>, (u64, String)> {
     let mut calls = Vec::new();
     for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
@@ -88,7 +88,7 @@ mod tests {
         let values: Vec<_> =
             records.iter().map(|record| (record.line, record.get("value").unwrap())).collect();
         assert_eq!(values, [(1, r#"[["w",1,10],["r",2,null]]"#), (4, r#"[["r",1,10]]"#)]);
-        // Where 0 is written, it is a value.
+        // If some call writes 0, then 0 is an ordinary value.
         let zero = super::records("w(1,0,0,1)\nr(1,0,1,2)\n").unwrap();
         assert_eq!(zero[1].get("value"), Some(r#"[["r",1,0]]"#));
         for other in ["w(1,10,0)\n", "write(1,10,0,1)\n", "w(x,10,0,1)\n", "w(1,2,3,4) ok\n", "\n"]

@@ -1,30 +1,30 @@
-//! Times as other recorders write them: integers, fractions, texts, dates.
+//! Parses the timestamps of other recorders: integers, decimals, durations and dates.
 //!
-//! Only the order of times decides a verdict, and equal times stay equal. The unit matters for the
-//! figures that people read, so it is taken from the name of the field or from the size of the
-//! number, and is nanoseconds otherwise.
+//! Only the order of times affects a verdict, and equal times stay equal. The unit matters for
+//! reported figures, so it is inferred from the field name or the magnitude, and defaults to
+//! nanoseconds.
 
-/// A time as it stands in the file.
+/// A timestamp as parsed from the file, before scaling to nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stamp {
     /// Billionths of the unit that the file uses.
     Number(i128),
     /// Nanoseconds since 1970, or since midnight where there is no date.
     Date(i128),
-    /// What some recorders write where nothing returned.
+    /// A placeholder that some recorders write for an operation that never returned.
     Never,
 }
 
-/// So many digits are far below the largest numbers, which stand for "never".
+/// Longest integer for the fast path. It stays below the 64-bit maxima, which mean "never".
 const DIGITS_FAST: usize = 18;
 
 const BILLION: i128 = 1_000_000_000;
 
-/// Times past this are not read, as everywhere.
+/// Largest supported timestamp, as in the other readers.
 const TIME_NS_MAX: i128 = 1 << 62;
 
 impl Stamp {
-    /// The time that a JSON text says; `None` if it says none.
+    /// Parses JSON text as a timestamp; `None` if it is not one.
     pub(super) fn of(json: &str) -> Option<Stamp> {
         if (1..=DIGITS_FAST).contains(&json.len()) && json.bytes().all(|byte| byte.is_ascii_digit())
         {
@@ -40,14 +40,14 @@ impl Stamp {
         number(text).or_else(|| span(text).or_else(|| date(text)).map(Stamp::Date))
     }
 
-    /// Whether it is the largest number of 32 bits, or the largest whole one of JavaScript. These may
-    /// be times, too.
+    /// Returns whether this is `i32::MAX`, `u32::MAX` or JavaScript's largest safe integer. Each
+    /// may mean "never", but may also be a real time.
     pub(super) fn is_largest_of_few_bits(self) -> bool {
         let largest = [i32::MAX.into(), u32::MAX.into(), (1 << 53) - 1];
         largest.into_iter().any(|largest: i128| self == Stamp::Number(largest * BILLION))
     }
 
-    /// The same in a unit that is this many times finer.
+    /// Converts a numeric timestamp to a unit that is `factor` times finer.
     pub(super) fn times(self, factor: i128) -> Stamp {
         match self {
             Stamp::Number(number) => Stamp::Number(number.saturating_mul(factor)),
@@ -55,8 +55,8 @@ impl Stamp {
         }
     }
 
-    /// The end of what began then and took this long; `None` if the two have no unit in common.
-    /// `unit_ns` is that of numbers, if it is known.
+    /// Adds a duration. `unit_ns` is the unit of plain numbers, if known. Returns `None` on
+    /// overflow or if the two have no common unit.
     pub(super) fn plus(self, span: Stamp, unit_ns: Option<i128>) -> Option<Stamp> {
         Some(match (self, span) {
             (Stamp::Never, _) | (_, Stamp::Never) => Stamp::Never,
@@ -73,7 +73,8 @@ impl Stamp {
     }
 }
 
-/// Decimal digits with a sign, a fraction and an exponent, without rounding.
+/// Parses a decimal number with optional sign, fraction and exponent, without floating-point
+/// rounding.
 fn number(text: &str) -> Option<Stamp> {
     let (sign, magnitude) = match text.strip_prefix('-') {
         Some(magnitude) => (-1, magnitude),
@@ -90,7 +91,7 @@ fn number(text: &str) -> Option<Stamp> {
         return Some(Stamp::Never);
     }
     (-30..=30).contains(&exponent).then_some(())?;
-    // As many digits behind the point as a billionth has.
+    // Shift the digits so that exactly nine follow the decimal point.
     let mut digits = format!("{whole}{fraction}");
     let shift = 9 + exponent - i32::try_from(fraction.len()).ok()?;
     if shift >= 0 {
@@ -100,7 +101,7 @@ fn number(text: &str) -> Option<Stamp> {
     }
     let billionths: i128 = if digits.is_empty() { 0 } else { digits.parse().ok()? };
     let largest = [i128::from(i64::MAX), i128::from(u64::MAX)];
-    // As fractions the largest numbers are rounded to the next power of two.
+    // Written as floats, the 64-bit maxima are rounded up to the next power of two.
     let is_largest =
         |largest: i128| (largest * BILLION..=(largest + 1) * BILLION).contains(&billionths);
     Some(if sign > 0 && largest.into_iter().any(is_largest) {
@@ -110,7 +111,7 @@ fn number(text: &str) -> Option<Stamp> {
     })
 }
 
-/// `1.5ms`: a number with its unit, in nanoseconds.
+/// Parses a number with a unit, such as `1.5ms`, into nanoseconds.
 fn span(text: &str) -> Option<i128> {
     let end = text.find(|c: char| c.is_alphabetic())?;
     let unit_ns = match &text[end..] {
@@ -126,8 +127,8 @@ fn span(text: &str) -> Option<i128> {
     }
 }
 
-/// `2026-01-01T00:00:00.123456Z`: RFC 3339, also with a space, a comma, no seconds or no offset; or
-/// a time of the day alone.
+/// Parses an RFC 3339 date such as `2026-01-01T00:00:00.123456Z`. Also accepts a space, a decimal
+/// comma, missing seconds, a missing offset, or a time of day alone.
 fn date(text: &str) -> Option<i128> {
     let bytes = text.as_bytes();
     let has_date = bytes.get(4) == Some(&b'-');
@@ -147,9 +148,9 @@ fn date(text: &str) -> Option<i128> {
     Some(days * 86_400 * BILLION + time_of_day(rest)?)
 }
 
-/// `12:30:05.25+02:00` as nanoseconds in UTC.
+/// Parses a time such as `12:30:05.25+02:00` into nanoseconds since midnight UTC.
 fn time_of_day(text: &str) -> Option<i128> {
-    // Go also prints the name of the zone, and its other clock.
+    // Go also prints the zone name and the monotonic clock reading (`m=…`).
     let text = text.split(" m=").next().unwrap_or_default();
     let text = match text.rsplit_once(' ') {
         Some((before, zone))
@@ -189,15 +190,15 @@ fn time_of_day(text: &str) -> Option<i128> {
     Some(seconds * BILLION + fraction.parse::<i128>().ok()?)
 }
 
-/// The days of the Gregorian calendar, counted in years that begin in March, so that a leap day is
-/// the last one.
+/// Converts a Gregorian date to days since 1970. Years start in March, so that the leap day is
+/// last.
 fn days_since_1970(year: i64, month: i64, day: i64) -> i64 {
     let (year, month) = if month <= 2 { (year - 1, month + 9) } else { (year, month - 3) };
     let leap_days = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
     365 * year + leap_days + (153 * month + 2) / 5 + day - 1 - 719_468
 }
 
-/// Nanoseconds in the unit that the name of a field has at its end.
+/// Returns the nanoseconds per unit for a field name with a unit suffix such as `_ms`.
 pub(super) fn unit_ns(name: &str) -> Option<i128> {
     let ends = |ends: &[&str]| ends.iter().any(|end| name.ends_with(end));
     Some(match () {
@@ -209,17 +210,17 @@ pub(super) fn unit_ns(name: &str) -> Option<i128> {
     })
 }
 
-/// How the numbers of a file become nanoseconds.
+/// The conversion from a file's numeric timestamps to nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Scale {
-    /// Nanoseconds in a unit; a power of ten.
+    /// Nanoseconds per unit; a power of ten.
     unit_ns: i128,
-    /// What is subtracted, so that no time is below 0.
+    /// Offset that is subtracted so that no time is negative.
     first_ns: i128,
 }
 
 impl Scale {
-    /// The scale of a field of this name that holds these numbers, in billionths of its unit.
+    /// Infers the scale from a field's name and its values, given in billionths of the unit.
     pub(super) fn of(name: &str, numbers: impl Iterator<Item = i128> + Clone) -> Scale {
         let largest = numbers.clone().max().unwrap_or_default() / BILLION;
         let has_fractions = numbers.clone().any(|number| number % BILLION != 0);
@@ -232,7 +233,8 @@ impl Scale {
             _ => 1,
         };
         let mut unit_ns = unit_ns(name).unwrap_or_else(by_size);
-        // A fraction of a nanosecond would be lost, and with it an order.
+        // Choose a coarser unit if fractions of a nanosecond, and so the order of events, would be
+        // lost.
         while unit_ns < BILLION
             && numbers.clone().any(|number| number.saturating_mul(unit_ns) % BILLION != 0)
         {
@@ -245,12 +247,12 @@ impl Scale {
         Scale { unit_ns, first_ns: (first * unit_ns / BILLION).min(0) }
     }
 
-    /// Whether the numbers are taken for nanoseconds.
+    /// Returns whether the numbers are interpreted as nanoseconds.
     pub(super) fn is_one_to_one(self) -> bool {
         self.unit_ns == 1
     }
 
-    /// Nanoseconds of a number, in billionths of its unit.
+    /// Converts billionths of the file's unit to nanoseconds; `None` if out of range.
     pub(super) fn ns(self, billionths: i128) -> Option<u64> {
         let time_ns = billionths.checked_mul(self.unit_ns)? / BILLION - self.first_ns;
         u64::try_from(time_ns).ok()

@@ -1,4 +1,4 @@
-//! What a field is, judged by its name and by its values at the start of the file.
+//! Infers the role of a field from its name and from its values at the start of the file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,16 +9,16 @@ use super::record::{Record, words};
 use super::roles::{Role, plain};
 use super::words::{Meaning, Stage};
 
-/// Fields that may be what an operation does, or whether it begins, only by what stands in them.
+/// Generic field names that hold the function or the event type only if their values suggest it.
 const BY_CONTENT: [&str; 5] = ["action", "kind", "state", "name", "what"];
 
-/// Parts of the names of fields that say how long an operation took.
+/// Substrings of field names that denote the duration of an operation.
 pub(super) const SPANS: [&str; 4] = ["latency", "duration", "elapsed", "took"];
 
-/// What stands in a field.
+/// The kind of values that a field holds.
 #[derive(PartialEq)]
 enum Content {
-    /// Types, with one that begins an operation, or without.
+    /// Event types. `has_invocations` is set if any of them denotes an invocation.
     Stages {
         begins: bool,
     },
@@ -27,7 +27,7 @@ enum Content {
 }
 
 impl Content {
-    /// Of most of the records: others may be no operations.
+    /// Classifies a field by the majority of its values, since some records may not be operations.
     fn of(name: &str, sample: &[Record]) -> Content {
         let values: Vec<String> = sample
             .iter()
@@ -49,11 +49,12 @@ impl Content {
     }
 }
 
-/// What a field says, by its name and its values.
+/// Infers the role of a field from its name and its sampled values.
 pub(super) fn role_of(name: &str, sample: &[Record], given: &FieldNames) -> Option<Role> {
     let by_name = Role::of_field(name);
     let last = name.rsplit('.').next().unwrap_or(name);
-    // Beside the time of a begin it is a time, else what was returned.
+    // `ret` is the completion time if the file has an invocation time, otherwise the returned
+    // value.
     let follows = |record: &Record, begin: &str| {
         let number = |name: &str| match record.get(name).and_then(Stamp::of) {
             Some(Stamp::Number(time) | Stamp::Date(time)) => Some(time),
@@ -74,7 +75,7 @@ pub(super) fn role_of(name: &str, sample: &[Record], given: &FieldNames) -> Opti
     if by_name == Some(Role::Result) && says_how_it_ended(name, sample) {
         return Some(Role::Outcome);
     }
-    // A `code` may also name a thing.
+    // A `code` field need not be a status; it may be an identifier.
     if plain(last) == "code" && !says_codes(name, sample) {
         return None;
     }
@@ -85,7 +86,8 @@ pub(super) fn role_of(name: &str, sample: &[Record], given: &FieldNames) -> Opti
     }
     let is_function = |word: &String| matches!(Meaning::of(word), Meaning::Is(_));
     match (by_name, Content::of(name, sample)) {
-        // `begin` and `commit` beside reads and writes.
+        // Values such as `begin` and `commit` are functions when they appear among reads and
+        // writes.
         (Some(Role::F), _) if words_of(name, sample).iter().any(is_function) => Some(Role::F),
         (_, Content::Stages { begins: true }) => Some(Role::Type),
         (Some(Role::F), Content::Stages { .. }) => Some(Role::F),
@@ -93,13 +95,15 @@ pub(super) fn role_of(name: &str, sample: &[Record], given: &FieldNames) -> Opti
         (Some(Role::F | Role::Type) | None, Content::Functions) => Some(Role::F),
         (Some(Role::F), Content::Other) => Some(Role::F),
         (Some(Role::Type), Content::Other) if last == "type" => Some(Role::Type),
-        // Whoever does not know what ended how would accuse a store that refused.
+        // Ignoring unknown outcome values would cause false positives when the store refused a
+        // request.
         (Some(Role::Outcome), Content::Other) if has_few_words(name, sample) => Some(Role::Outcome),
         _ => None,
     }
 }
 
-/// Whether a result is `OK` or `FAILED`, since another field has the values.
+/// Returns whether a result field holds outcomes such as `OK`, while another field holds the
+/// values.
 fn says_how_it_ended(name: &str, sample: &[Record]) -> bool {
     let has_value = |record: &Record| {
         record.fields.iter().any(|(other, value)| {
@@ -110,7 +114,7 @@ fn says_how_it_ended(name: &str, sample: &[Record]) -> bool {
         && sample.iter().filter(|record| record.get(name).is_some()).all(has_value)
 }
 
-/// Whether all values are numbers, and one of them is what programs answer for a success.
+/// Returns whether all values are integers and at least one is a success code (0 or HTTP 2xx).
 fn says_codes(name: &str, sample: &[Record]) -> bool {
     let codes = words_of(name, sample);
     let is_success =
@@ -118,17 +122,17 @@ fn says_codes(name: &str, sample: &[Record]) -> bool {
     codes.iter().all(|code| code.parse::<i64>().is_ok()) && codes.iter().any(is_success)
 }
 
-/// Outcomes that a file may tell apart.
+/// Maximum number of distinct values in an outcome field.
 const OUTCOMES_MAX: usize = 8;
 
-/// Whether a field has one of a few words on most lines, and is not a text for people.
+/// Returns whether a field repeats a few distinct values, as opposed to holding free text.
 fn has_few_words(name: &str, sample: &[Record]) -> bool {
     let values: Vec<&str> = sample.iter().filter_map(|record| record.get(name)).collect();
     let kinds: BTreeSet<&str> = values.iter().copied().collect();
     kinds.len() <= OUTCOMES_MAX && (kinds.len() < values.len() || values.len() < 3)
 }
 
-/// Whether two fields of one role say different things, so that it matters which one counts.
+/// Returns whether two fields with the same role disagree, so that the choice between them matters.
 pub(super) fn differ(role: Role, pairs: &[(String, String)], first_is_own: bool) -> bool {
     match role {
         Role::Time | Role::Begin | Role::End | Role::Duration => {
@@ -143,7 +147,8 @@ pub(super) fn differ(role: Role, pairs: &[(String, String)], first_is_own: bool)
                 one != other && one.is_ne() && other.is_ne()
             })
         }
-        // One client may have several threads, and then its name alone is not enough.
+        // A client may have several threads, and then the client's name does not identify the
+        // process.
         Role::Process | Role::Key => {
             let mut seen: BTreeMap<&str, &str> = BTreeMap::new();
             pairs.iter().any(|(one, other)| *seen.entry(one).or_insert(other) != other)
@@ -158,7 +163,7 @@ pub(super) fn differ(role: Role, pairs: &[(String, String)], first_is_own: bool)
     }
 }
 
-/// Whether a field of an unknown name may well be this.
+/// Returns whether a field with an unrecognised name plausibly has this role.
 pub(super) fn looks_like(name: &str, role: Role, sample: &[Record]) -> bool {
     let plain = plain(name.rsplit('.').next().unwrap_or(name));
     let has = |pieces: &[&str]| pieces.iter().any(|piece| plain.contains(piece));

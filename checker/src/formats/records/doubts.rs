@@ -1,8 +1,9 @@
-//! Fields of unknown names that may say that an operation failed: `"applied_ok":false`,
+//! Finds unrecognised fields that may report a failure, such as `"applied_ok":false` or
 //! `"remark":"timed out"`.
 //!
-//! Where they do, what looks like a lost write may be one that the store refused. So nobody is accused
-//! if a file is valid with these operations as unknown outcomes.
+//! With such a field, an apparently lost write may be one that the store refused. To avoid false
+//! positives, no violation is reported if the history is valid with those operations as
+//! indeterminate.
 
 use super::given::FieldNames;
 use super::layout::Layout;
@@ -10,25 +11,25 @@ use super::possible_key::speaks_of_others;
 use super::record::Record;
 use super::roles::Role;
 
-/// Fields that are doubted.
+/// Maximum number of failure hints per file.
 const DOUBTS_MAX: usize = 4;
 
-/// A way in which a field may speak of failures.
+/// A hypothesis that an unrecognised field reports whether operations failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Doubt {
     pub(super) name: String,
-    /// Whether it says that an operation succeeded; else it says what went wrong.
+    /// Whether a set value means success; otherwise it means an error.
     pub(super) says_success: bool,
 }
 
 impl Doubt {
-    /// What a user types if that is so.
+    /// Returns the `--fields` item that confirms the hypothesis.
     pub(super) fn item(&self) -> String {
         let role = if self.says_success { Role::Outcome } else { Role::Error };
         format!("{}={}", role.word(), self.name)
     }
 
-    /// Whether an operation with this record may have failed.
+    /// Returns whether the record's operation failed under this hypothesis.
     pub(super) fn is_about(&self, record: &Record) -> bool {
         self.says_success != says_something(record.get(&self.name))
     }
@@ -38,8 +39,8 @@ fn says_something(value: Option<&str>) -> bool {
     value.is_some_and(|value| !matches!(value, "null" | "false" | "\"\""))
 }
 
-/// The doubts about a file that begins with these records: fields that are true for some operations and
-/// false for others, or that have a text for some of them.
+/// Finds the unrecognised fields in the sample that are true for only some operations, or that hold
+/// a string for only some.
 pub(super) fn doubts(layout: &Layout, given: &FieldNames, sample: &[Record]) -> Vec<Doubt> {
     if layout.has(Role::Outcome) {
         return Vec::new();

@@ -1,7 +1,7 @@
-//! Lines of change feeds among the records of a foreign file.
+//! Handles change feed lines among the records of a file from another tool.
 //!
-//! They have Squall's fields, except that their time, type and process may have the names that the
-//! operations use. Their times are put on the scale of the operations once that is known.
+//! They use Squall's field names, except that the time, type and process may be named as in the
+//! operations. Their times are converted once the time scale of the operations is known.
 
 use super::clock::Stamp;
 use super::given::FieldNames;
@@ -14,11 +14,11 @@ use crate::formats::keys::unquoted;
 use crate::history::error::{ReadError, ReadErrorKind};
 use crate::history::feeds::Feeds;
 
-/// One line of a feed.
+/// A change feed line whose timestamp is not yet scaled.
 pub(super) struct FeedLine {
     pub(super) line: u64,
     pub(super) time: Stamp,
-    /// The members of its JSON object, without the time.
+    /// The members of the line's JSON object, without the time.
     members: String,
 }
 
@@ -26,7 +26,7 @@ fn role(name: &str, given: &FieldNames) -> Option<Role> {
     given.role(name).or_else(|| Role::of_field(name))
 }
 
-/// Whether the record's type is `feed`.
+/// Returns whether the record's type is `feed`.
 pub(super) fn is_feed(record: &Record, given: &FieldNames) -> bool {
     record.fields.iter().any(|(name, value)| {
         matches!(value.as_str(), "\"feed\"" | "\":feed\"") && role(name, given) == Some(Role::Type)
@@ -35,7 +35,7 @@ pub(super) fn is_feed(record: &Record, given: &FieldNames) -> bool {
 
 impl FeedLine {
     /// # Errors
-    /// If the record has no time.
+    /// Fails if the record has no time.
     pub(super) fn new(
         record: &Record,
         line: u64,
@@ -45,7 +45,7 @@ impl FeedLine {
         let (mut time, mut members, mut event) = (None, Vec::new(), Vec::new());
         let member = |name: &str, value: &str| format!("{}:{value}", serde_json::Value::from(name));
         for (name, value) in &record.fields {
-            // The reader has opened `event` like any object that holds fields.
+            // The record parser flattened the `event` object, so reassemble it.
             if let Some((_, inner)) = name.split_once("event.") {
                 event.push(member(inner, value));
                 continue;
@@ -70,10 +70,10 @@ impl FeedLine {
         Ok(FeedLine { line, time, members: members.join(",") })
     }
 
-    /// Adds the line to the feeds of a history, with its time on that history's scale.
+    /// Adds the line to a history's feeds, with `time_ns` on that history's time scale.
     ///
     /// # Errors
-    /// If its fields are not those of a feed.
+    /// Fails if the line is not a valid feed line.
     pub(super) fn add_to(&self, feeds: &mut Feeds, time_ns: u64) -> Result<(), ReadError> {
         let mut json = format!("{{\"time\":{time_ns},{}}}", self.members);
         if json.contains("{\":") || json.contains(":\":") {

@@ -1,4 +1,5 @@
-//! What the functions of a file mean, all of them together: `pop` beside `enqueue` is of a queue.
+//! Maps the function names of a file to Squall's functions. The names are resolved together: next
+//! to `enqueue`, `pop` means `dequeue`.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use super::question::{Question, shown};
 use super::words::{Meaning, Vague};
 use crate::model::ModelChoice;
 
-/// The objects whose functions these are.
+/// Each data type, as named in messages, with the functions that identify it.
 const OBJECTS: [(&str, &[&str]); 6] = [
     ("a register", &["write", "cas", "put", "get", "append"]),
     ("a set", &["add", "remove", "contains"]),
@@ -17,16 +18,15 @@ const OBJECTS: [(&str, &[&str]); 6] = [
     ("a log with offsets", &["send", "poll", "assign", "subscribe"]),
 ];
 
-/// The functions of a file, by their names there. A name that nobody knows stays as it is.
+/// A map from the file's function names to Squall's. Unknown names map to themselves.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Functions(BTreeMap<String, String>);
 
 impl Functions {
-    /// What these names mean. `sees_lists` tells whether a function returns lists of what others
-    /// were given.
+    /// Resolves these function names. `returns_lists` says whether a function's results are lists.
     ///
     /// # Errors
-    /// If one may mean several things, or is a number.
+    /// Fails if a name is ambiguous or is a number.
     pub(super) fn of(
         names: impl Iterator<Item = String>,
         given: &FieldNames,
@@ -56,7 +56,7 @@ impl Functions {
         if !numbers.is_empty() {
             return Err(of_numbers(&numbers));
         }
-        // What is put into a queue is not written.
+        // On a queue, `put` means `enqueue` rather than a write.
         if !given.is_verbatim() && functions.values().any(|it| it == "dequeue" || it == "drain") {
             let puts = functions.values_mut().filter(|ours| *ours == "put");
             puts.for_each(|ours| "enqueue".clone_into(ours));
@@ -75,7 +75,7 @@ impl Functions {
                 _ => open.push((name, meanings)),
             }
         }
-        // Beside a name that nobody knows the object is unknown anyway, which its verdict says.
+        // With an unknown function the data type is unknown anyway, and the verdict reports that.
         if !open.is_empty() && unknown.is_empty() {
             let reads = functions.iter().filter(|(_, ours)| *ours == "read");
             let reads: Vec<&String> = reads.map(|(theirs, _)| theirs).collect();
@@ -86,23 +86,23 @@ impl Functions {
         Ok(Functions(functions))
     }
 
-    /// What a function is called here; `None` if it is new.
+    /// Returns Squall's name for a function; `None` if the name has not been resolved yet.
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str)
     }
 
-    /// Whether some name has another one here.
+    /// Returns whether any name differs from Squall's name for it.
     pub(super) fn rename(&self) -> bool {
         self.0.iter().any(|(theirs, ours)| theirs != ours)
     }
 
-    /// Adds the functions that the begin of the file did not have.
+    /// Adds functions that first appear after the sampled start of the file.
     pub(super) fn extend(&mut self, others: Functions) {
         self.0.extend(others.0);
     }
 }
 
-/// What [`OBJECTS`] calls the objects of a model.
+/// Returns the name of a model's data type in [`DATA_TYPES`].
 fn object_of(model: ModelChoice) -> &'static str {
     match model.noun() {
         "register" | "store" => "a register",
@@ -116,7 +116,7 @@ fn object_of(model: ModelChoice) -> &'static str {
 }
 
 impl Vague {
-    /// Whether it has a meaning for the object that the user named, if any.
+    /// Returns whether the name has a meaning for the data type that the user chose, if any.
     fn fits(&self, named: Option<&str>) -> bool {
         named.is_none_or(|named| self.meanings.iter().any(|(object, _)| *object == named))
     }
@@ -128,7 +128,7 @@ fn objects_of<'a>(functions: impl Iterator<Item = &'a str>) -> Vec<&'static str>
     OBJECTS.iter().filter(has).map(|(object, _)| *object).collect()
 }
 
-/// Numbers for functions: what they stand for is a convention of each program.
+/// Asks the user what numeric function codes mean, since each program has its own convention.
 fn of_numbers(numbers: &[String]) -> Question {
     let names: Vec<String> = numbers.iter().map(|name| shown(name)).collect();
     let usual = ["read", "write", "append"];
@@ -148,8 +148,8 @@ fn of_numbers(numbers: &[String]) -> Question {
     }
 }
 
-/// `reads` are the names that mean a read, which takes elements out of a queue. `named` is the
-/// object of the model that the user named; no other one is proposed.
+/// Asks the user what ambiguous function names mean. `reads` are the names of reads, which on a
+/// queue remove elements. If `chosen_type` is set, only that data type is proposed.
 fn of_vague(
     open: &[(String, &'static Vague)],
     reads: &[&String],
@@ -206,7 +206,7 @@ mod tests {
              none for stacks); for a queue, type `--fields enqueue=push,dequeue=pop`"
         );
         assert!(asked(&["publish", "fetch"]).contains("enqueue=publish,drain=fetch"));
-        // Who reads messages at the end takes what is left.
+        // On a queue, a final `read` removes the remaining messages.
         let messages = asked(&["publish", "deliver", "read"]);
         assert!(messages.contains("enqueue=publish,dequeue=deliver,dequeue=read`"), "{messages}");
         assert!(asked(&["0", "1"]).contains("`--fields read=0,write=1`"), "{}", asked(&["0", "1"]));
@@ -214,7 +214,7 @@ mod tests {
         assert_eq!(of(&["enqueue", "pop"]).unwrap().get("pop"), Some("dequeue"));
         assert_eq!(of(&["SET", "del"]).unwrap().get("del"), Some("delete"));
         assert_eq!(of(&["add", "del"]).unwrap().get("del"), Some("remove"));
-        // Of a turnstile nobody knows anything.
+        // Next to an unknown function (here a turnstile's `coin`), an ambiguous name is left alone.
         assert_eq!(of(&["coin", "push"]).unwrap().get("push"), Some("push"));
     }
 }

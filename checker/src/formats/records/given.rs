@@ -1,4 +1,5 @@
-//! What the user says about the names in a file: `time=t_ns,process=worker,write=set`.
+//! The user's `--fields` mapping of the names in a file, such as
+//! `time=t_ns,process=worker,write=set`.
 
 use std::str::FromStr;
 
@@ -12,13 +13,13 @@ use crate::history::line::EVENT_FIELDS;
 use crate::history::vocabulary::Term;
 use crate::model::ModelChoice;
 
-/// Longest name of the file in a message, in characters.
+/// Maximum length of a name from the file when it is quoted in a message.
 const SHOWN_CHARS_MAX: usize = 40;
 
-/// What fields, types and functions of a file mean that are named in another way than Squall does.
+/// A mapping from a file's own field, type and function names to Squall's.
 ///
-/// Each item is `OURS=THEIRS`: a field of a line (`time`, `process`, `key`, …), a type (`invoke`,
-/// `ok`, `fail`, `info`) or a function (`write`, `enqueue`, …).
+/// Each item is `OURS=THEIRS`, where `OURS` is a field (`time`, `process`, `key`, …), an event type
+/// (`invoke`, `ok`, `fail`, `info`) or a function (`write`, `enqueue`, …).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FieldNames {
     pub(super) fields: Vec<(Role, String)>,
@@ -30,10 +31,10 @@ pub struct FieldNames {
     is_strict: bool,
 }
 
-/// Functions that normalisation turns into those of a model.
+/// Functions that no model has, but that normalisation translates.
 const NORMALISED_FUNCTIONS: [&str; 3] = ["scan", "commit", "abort"];
 
-/// The roles of the fields of Squall's own lines.
+/// The roles of the fields in Squall's own event format.
 const EVENT_ROLES: [Role; 9] = [
     Role::Index,
     Role::Time,
@@ -46,36 +47,36 @@ const EVENT_ROLES: [Role; 9] = [
     Role::Error,
 ];
 
-/// The types of lines, as a user names them.
+/// The event types that `--fields` accepts.
 const TYPES: [&str; 4] = ["invoke", "ok", "fail", "info"];
 
 impl FieldNames {
-    /// Whether nothing is said.
+    /// Returns whether the mapping has no items.
     pub fn is_empty(&self) -> bool {
         self.typed().is_empty()
     }
 
-    /// Says which model the user named, so that no name is read in a way that contradicts it.
+    /// Sets the model that the user chose, so that no name is interpreted in conflict with it.
     #[must_use]
     pub fn for_model(self, model: ModelChoice) -> FieldNames {
         FieldNames { model: Some(model), ..self }
     }
 
-    /// The model that the user named.
+    /// Returns the model that the user chose, if any.
     pub fn model(&self) -> Option<ModelChoice> {
         self.model
     }
 
-    /// Leaves the meaning of operations to a model of the user's: functions keep their names,
-    /// answers are not interpreted, and [`History::extra_fields`](crate::history::History::extra_fields)
-    /// has the fields of JSON and of tables under their own names.
+    /// Leaves interpretation to a user-supplied model. Functions keep their names, responses are
+    /// not interpreted, and [`History::extra_fields`](crate::history::History::extra_fields) holds
+    /// JSON fields and table columns under their original names.
     #[must_use]
     pub fn verbatim(self) -> FieldNames {
         FieldNames { is_verbatim: true, ..self }
     }
 
-    /// Refuses a file with anything that is neither understood nor explicitly ignored, and a file
-    /// that has more than one reading.
+    /// Makes reading fail if the file is ambiguous, or has anything that is neither understood nor
+    /// explicitly ignored.
     #[must_use]
     pub fn strict(self) -> FieldNames {
         FieldNames { is_strict: true, ..self }
@@ -89,12 +90,12 @@ impl FieldNames {
         self.is_strict
     }
 
-    /// Whether the user has given a field one of the roles that make an operation.
+    /// Returns whether the mapping assigns a core role, such as time or process, to any field.
     pub(in crate::formats) fn names_columns(&self) -> bool {
         self.fields.iter().any(|(role, _)| !matches!(role, Role::Ignore | Role::Expected))
     }
 
-    /// Whether the fast readers of known formats cannot take a file as it is.
+    /// Returns whether the mapping prevents the fast readers from reading the file unchanged.
     pub(in crate::formats) fn needs_records(&self) -> bool {
         let hides_a_column =
             |name: &str| EVENT_FIELDS.contains(&name) || ROW_FIELDS.contains(&name);
@@ -104,8 +105,8 @@ impl FieldNames {
             || self.field_names().any(|name| name.contains('.'))
     }
 
-    /// The renamings that turn the file's names into those of Squall's lines, if the items say no
-    /// more than that.
+    /// Returns the field renames that turn the file into Squall's event format; `None` if the
+    /// mapping needs more than renaming, or renames nothing.
     pub(in crate::formats) fn renames(&self) -> Option<Renames> {
         let mut renames = Renames::default();
         for (role, name) in &self.fields {
@@ -125,14 +126,14 @@ impl FieldNames {
             .then_some(renames)
     }
 
-    /// What is left to say once the fields of the operations have been renamed.
+    /// Returns the part of the mapping that still applies after the core fields were renamed.
     pub(in crate::formats) fn without_columns(&self) -> FieldNames {
         let mut rest = self.clone();
         rest.fields.retain(|(role, _)| matches!(role, Role::Ignore | Role::Expected));
         rest
     }
 
-    /// All names of fields that the user gave.
+    /// Returns every field name that the mapping mentions.
     pub(super) fn field_names(&self) -> impl Iterator<Item = &str> {
         let terms = self.terms.iter().filter(|(term, _)| term.is_field());
         self.fields
@@ -141,23 +142,23 @@ impl FieldNames {
             .chain(terms.map(|(_, name)| name.as_str()))
     }
 
-    /// What the user says that a field or an answer means for a key-value store.
+    /// Returns the vocabulary term that the user assigned to a field name or response.
     pub(in crate::formats) fn term(&self, name: &str) -> Option<Term> {
         let given = self.terms.iter().find(|(_, theirs)| theirs == name).map(|(term, _)| *term);
         given.or((self.role(name) == Some(Role::Expected)).then_some(Term::Expected))
     }
 
-    /// The name or the word that the user gave a term.
+    /// Returns the field name or response that the user assigned to a term.
     pub(in crate::formats) fn name_of(&self, term: Term) -> Option<&str> {
         self.terms.iter().find(|(ours, _)| *ours == term).map(|(_, theirs)| theirs.as_str())
     }
 
-    /// Whether the user says that a status or an error is a failure or an unknown outcome.
+    /// Returns whether the user maps a status or error to `fail` or `info`.
     pub(in crate::formats) fn calls_it_failure(&self, word: &str) -> bool {
         self.types.iter().any(|(ours, theirs)| matches!(*ours, "fail" | "info") && theirs == word)
     }
 
-    /// Whether a field holds the status or the error of an operation.
+    /// Returns whether a field holds the status or the error of an operation.
     pub(in crate::formats) fn is_status(&self, name: &str) -> bool {
         matches!(
             self.role(name).or_else(|| Role::of_field(name)),
@@ -165,12 +166,13 @@ impl FieldNames {
         )
     }
 
-    /// Whether a field names the key.
+    /// Returns whether a field holds the key, by the mapping or by its name.
     pub(in crate::formats) fn is_key(&self, name: &str) -> bool {
         self.role(name).or_else(|| Role::of_field(name)) == Some(Role::Key)
     }
 
-    /// The items whose names only the whole file can confirm, each with its word in `--fields`.
+    /// Returns the `(role, name)` items whose names may first appear anywhere in the file, and so
+    /// can be validated only after reading all of it.
     pub(in crate::formats) fn late_names(&self) -> Vec<(&'static str, &str)> {
         let fields =
             self.fields.iter().filter(|(role, _)| matches!(role, Role::Ignore | Role::Expected));
@@ -180,12 +182,12 @@ impl FieldNames {
         fields.chain(terms.map(|(term, name)| (term.option(), name.as_str()))).collect()
     }
 
-    /// Whether the user says that a field or a function means nothing.
+    /// Returns whether the user asked to ignore this field or function.
     pub(in crate::formats) fn ignores(&self, name: &str) -> bool {
         self.role(name) == Some(Role::Ignore)
     }
 
-    /// These names and more. What is said later about a name counts.
+    /// Merges two mappings. If both mention a name, `more` wins.
     #[must_use]
     pub fn and(mut self, more: FieldNames) -> FieldNames {
         self.fields.retain(|(_, name)| more.role(name).is_none());
@@ -202,39 +204,39 @@ impl FieldNames {
         self
     }
 
-    /// The option with these names and more items, `OURS=THEIRS`, as a shell takes it.
+    /// Formats a shell-quoted `--fields` option with this mapping plus more `OURS=THEIRS` items.
     pub(crate) fn option_with(&self, items: impl IntoIterator<Item = String>) -> String {
         let mut all = self.typed();
         all.extend(items);
         option(&all)
     }
 
-    /// One item that Squall has made itself.
+    /// Parses a single item that Squall generated. An invalid item gives an empty mapping.
     pub(in crate::formats) fn from_item(item: &str) -> FieldNames {
         FieldNames::parse(std::iter::once(item)).unwrap_or_default()
     }
 
-    /// Whether a field is said to hold some moment of each operation.
+    /// Returns whether the mapping has a `time=` item.
     pub(in crate::formats) fn says_moment(&self) -> bool {
         self.fields.iter().any(|(role, _)| *role == Role::Time)
     }
 
-    /// Whether a field is said to hold the begin of each operation.
+    /// Returns whether the mapping names the field of the invocation time.
     pub(in crate::formats) fn says_begin(&self) -> bool {
         self.fields.iter().any(|(role, _)| *role == Role::Begin)
     }
 
-    /// Whether a field is said to hold the end of each operation.
+    /// Returns whether the mapping names the field of the completion time.
     pub(in crate::formats) fn says_end(&self) -> bool {
         self.fields.iter().any(|(role, _)| *role == Role::End)
     }
 
-    /// The role that the user gave a field.
+    /// Returns the role that the user assigned to a field.
     pub(super) fn role(&self, field: &str) -> Option<Role> {
         self.fields.iter().find(|(_, theirs)| theirs == field).map(|(role, _)| *role)
     }
 
-    /// What the user says that a type means.
+    /// Returns the event phase that the user assigned to a type or status value.
     pub(super) fn stage(&self, word: &str) -> Option<Stage> {
         if matches!(self.term(word), Some(Term::Absent | Term::Mismatch)) {
             return Stage::typed("info");
@@ -243,12 +245,12 @@ impl FieldNames {
         Stage::typed(ours)
     }
 
-    /// What the user says that a function means.
+    /// Returns the Squall function that the user assigned to a function name.
     pub(super) fn function(&self, word: &str) -> Option<&'static str> {
         self.functions.iter().find(|(_, theirs)| theirs == word).map(|(ours, _)| *ours)
     }
 
-    /// Each item as a user types it.
+    /// Returns all items in `OURS=THEIRS` form.
     pub(in crate::formats) fn typed(&self) -> Vec<String> {
         let fields = self.fields.iter().map(|(role, theirs)| (role.word(), theirs));
         let words = self.types.iter().chain(&self.functions).map(|(ours, theirs)| (*ours, theirs));

@@ -1,4 +1,5 @@
-//! Steps as a history: times on one scale, ends joined to begins, operations given to processes.
+//! Builds a history from collected events: scales the times, pairs completions with invocations,
+//! and assigns process numbers.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -27,17 +28,17 @@ use crate::sorting::LightSort as _;
 
 const SECOND_NS: i128 = 1_000_000_000;
 
-/// An operation: places of its steps.
+/// The indices of an operation's invocation and completion events.
 #[derive(Debug, Clone, Copy)]
 struct Joined {
     begin: Option<usize>,
     end: Option<usize>,
 }
 
-/// The history of these steps.
+/// Builds a history from the collected events.
 ///
 /// # Errors
-/// With the line, if they contradict each other.
+/// Reports the line at which the events contradict each other.
 pub(super) fn history(
     mut all: Steps<'_>,
     layout: &Layout,
@@ -105,7 +106,7 @@ pub(super) fn history(
     Ok(history)
 }
 
-/// A number of few bits that no time exceeds stands for an end that never came.
+/// Treats a sentinel such as `u32::MAX` as "never completed" if it is the largest time in the file.
 fn take_largest_for_never(steps: &mut [Step]) {
     let number = |stamp: Option<Stamp>| match stamp {
         Some(Stamp::Number(number)) => Some(number),
@@ -120,13 +121,13 @@ fn take_largest_for_never(steps: &mut [Step]) {
     }
 }
 
-/// Whether a step says when its operation began, or at least that it did.
+/// Returns whether an event is an invocation line, or a whole operation with an invocation time.
 fn has_begin(all: &Steps<'_>, place: usize) -> bool {
     !all.are_whole || all.steps[place].time.is_some()
 }
 
-/// The begin and the end of each step in nanoseconds, then the times of the feeds' lines; `u64::MAX`
-/// for what never ended.
+/// Returns the start and end of each event in nanoseconds, followed by the times of the feed lines.
+/// `u64::MAX` marks an operation that never completed.
 fn times(
     all: &Steps<'_>,
     layout: &Layout,
@@ -160,7 +161,7 @@ fn times(
     let scale = Scale::of(layout.clock(), numbers());
     let is_plain = numbers().next().is_some() && unit_ns(layout.clock()).is_none();
     findings.open(|open| open.lacks_unit = is_plain && scale.is_one_to_one());
-    // A day of today is far from 1970.
+    // Dates are far from 1970, so count from the second of the earliest one.
     let dates = stamps().filter_map(|stamp| match stamp {
         Stamp::Date(ns) => Some(ns),
         Stamp::Number(_) | Stamp::Never => None,
@@ -176,7 +177,7 @@ fn times(
         };
         let past = || at(line, ReadErrorKind::Row("the timestamp is too large".into()));
         let (begin, end) = (ns(time).ok_or_else(past)?, ns(end).ok_or_else(past)?);
-        // A line without a time stands where it stands.
+        // A line without a time keeps its position in the file.
         let begin_ns = begin.unwrap_or(if all.are_whole { 0 } else { latest_ns });
         latest_ns = latest_ns.max(begin_ns);
         Ok([begin_ns, end.unwrap_or(begin_ns)])
@@ -189,7 +190,7 @@ fn times(
     Ok(times)
 }
 
-/// Joins each end to its begin, in this order of the steps.
+/// Pairs each completion with its invocation, visiting the events in the given order.
 fn joined(
     all: &Steps<'_>,
     places: impl Iterator<Item = usize>,
@@ -197,7 +198,7 @@ fn joined(
     marks: &mut Vec<Mark>,
 ) -> Result<Vec<Joined>, ReadError> {
     let mut operations: Vec<Joined> = Vec::new();
-    // By the number of the operation, else by its process.
+    // Pending operations, keyed by operation ID if there is one, otherwise by process.
     let mut open: FxHashMap<(u32, u32), usize> = FxHashMap::default();
     let beginners: rustc_hash::FxHashSet<u32> = all
         .steps
@@ -240,7 +241,7 @@ fn joined(
     Ok(operations)
 }
 
-/// In a file without processes an end belongs to the open operation of its function.
+/// Returns the function by which to pair an event that has no process; otherwise `NONE`.
 fn nameless(step: &Step) -> u32 {
     if step.process == NONE { step.f } else { NONE }
 }
@@ -285,10 +286,11 @@ fn mark(all: &Steps<'_>, step: &Step, time: u64) -> Mark {
     Mark { line: step.line, event }
 }
 
-/// Begins for operations that have none: before all other times, in the order of each client.
+/// Generates invocation times for operations that lack one. They precede all times in the file and
+/// keep each client's order.
 struct Turns {
     taken: FxHashMap<u32, u64>,
-    /// Where the times of the file begin.
+    /// Offset added to the file's times to make room for the generated ones.
     first_ns: u64,
 }
 
@@ -313,11 +315,11 @@ impl Turns {
     }
 }
 
-/// Gives operations their numbers of processes. A client does one thing at a time: what overlaps,
-/// or comes after an unknown outcome, has a number of its own.
+/// Assigns process numbers to operations. A process runs one operation at a time, so an operation
+/// that overlaps another, or follows an indeterminate one, gets a separate number.
 struct Processes<'a> {
     names: &'a Names,
-    /// The numbers of each name, and until when each is busy.
+    /// For each client name, its process numbers and the time until which each is busy.
     lanes: FxHashMap<u32, Vec<(u64, u64)>>,
     next: u64,
     numbers_are_names: bool,
@@ -368,8 +370,8 @@ impl<'a> Processes<'a> {
     }
 }
 
-/// Puts the operations into the history, each through the checks that every line passes. Returns by
-/// how much the times of the file were shifted.
+/// Adds the operations to the history, with the same validation as for native lines. Returns the
+/// offset that was added to the file's times.
 fn assemble(
     history: &mut History,
     all: &Steps<'_>,
@@ -420,7 +422,7 @@ fn assemble(
     Ok(first_ns)
 }
 
-/// An error that names the process as the file does.
+/// Builds an error that refers to the process by its name in the file.
 fn named(kind: ReadErrorKind, number: u64, all: &Steps<'_>, step: &Step) -> ReadError {
     let name = all.names.get(step.process as usize).unwrap_or("without a name");
     let text = kind
@@ -429,7 +431,8 @@ fn named(kind: ReadErrorKind, number: u64, all: &Steps<'_>, step: &Step) -> Read
     at(step.line, ReadErrorKind::OfClient(text))
 }
 
-/// One end of an operation as a line of ours. `begun` is the other one.
+/// Converts an invocation or completion to a native event line. For a completion, `begun` is its
+/// invocation.
 fn line<'s>(
     all: &'s Steps<'_>,
     step: &'s Step,
@@ -443,7 +446,7 @@ fn line<'s>(
     let is_done = |value: ValueId| matches!(&*all.values.text(value), "true" | "false");
     let (value, kind) = match (kind, f) {
         (EventType::Invoke, _) => (step.argument, kind),
-        // Whether it was done is not a value of the register.
+        // The success flag of a `cas` is not a register value.
         (EventType::Ok, "cas") if step.result == ValueId::NONE || is_done(step.result) => {
             let was_refused =
                 step.result != ValueId::NONE && &*all.values.text(step.result) == "false";

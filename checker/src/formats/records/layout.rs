@@ -1,7 +1,7 @@
-//! Which field of a file says what: as the user says it, else by its name and by what stands in it.
+//! Assigns a role to each field of a file, from `--fields` or else from its name and values.
 //!
-//! Two fields may claim one meaning. If they say the same, one is enough; if they differ, the user
-//! is asked. So no time, process or value is ever left out by a guess.
+//! If two fields claim the same role and agree, one is used. If they disagree, the user is asked.
+//! So no time, process or value is ever dropped on a guess.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,24 +16,24 @@ use super::words::Stage;
 use crate::history::vocabulary::Term;
 use crate::sorting::LightSort as _;
 
-/// The fields of a file with what they say.
+/// The role of each field in a file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Layout {
     fields: Vec<(Role, String)>,
-    /// Fields that say nothing, or what another one says too.
+    /// Fields without a known role, or that duplicate another field.
     pub(super) ignored: Vec<String>,
     /// Fields of the [vocabulary](crate::history::vocabulary), which normalisation reads.
     terms: Vec<String>,
 }
 
-/// Names that Squall's own files have.
+/// Field names of Squall's native one-operation-per-line format.
 const OWN: [&str; 5] = ["proc", "inv", "ret", "arg", "res"];
 
 impl Layout {
-    /// The layout of a file that begins with these records.
+    /// Infers the layout from the first records of a file.
     ///
     /// # Errors
-    /// If only the user can say it.
+    /// Returns a question if only the user can resolve the layout.
     pub(super) fn of(sample: &[Record], given: &FieldNames) -> Result<Layout, Question> {
         let mut names: Vec<&str> = Vec::new();
         for (name, _) in sample.iter().flat_map(|record| &record.fields) {
@@ -41,7 +41,8 @@ impl Layout {
                 names.push(name);
             }
         }
-        // What is ignored may be a function, and errors and conditions may appear late.
+        // An ignored name may be a function, and an expected value may first appear after the
+        // sample.
         let is_missing = |(role, name): &&(Role, String)| {
             !matches!(role, Role::Ignore | Role::Expected) && !names.contains(&name.as_str())
         };
@@ -54,7 +55,7 @@ impl Layout {
             );
             return Err(Question { what, answers: Vec::new() });
         }
-        // A `txn` with a list in it is not an identifier, and may be the value.
+        // A `txn` field that holds a list is not a transaction ID, and may be the value.
         let is_term = |name: &str| {
             let mut values = sample.iter().filter_map(|record| record.get(name));
             Term::from_field(name).is_some() && !values.any(|value| value.starts_with('['))
@@ -80,7 +81,7 @@ impl Layout {
         Ok(layout)
     }
 
-    /// Gives a role to a field that the start of the file did not have, such as its first `error`.
+    /// Assigns roles to fields that first appear after the sample, such as the first `error`.
     pub(super) fn adopt_new_fields(&mut self, record: &Record, given: &FieldNames) {
         for (name, value) in &record.fields {
             if self.role(name).is_some() || self.ignored.contains(name) || self.terms.contains(name)
@@ -103,17 +104,16 @@ impl Layout {
         }
     }
 
-    /// The role of a field.
     pub(super) fn role(&self, name: &str) -> Option<Role> {
         self.fields.iter().find(|(_, field)| field == name).map(|(role, _)| *role)
     }
 
-    /// How much coarser the unit of a field with times is than the finest one.
+    /// Returns the factor that converts a time field's unit to the finest unit in the file.
     pub(super) fn factor(&self, name: &str) -> i128 {
         unit_ns(name).zip(unit_ns(self.clock())).map_or(1, |(own, finest)| (own / finest).max(1))
     }
 
-    /// What a record says in this role; `null` only if no field says more.
+    /// Returns the record's value for a role, preferring a field that is not `null`.
     pub(super) fn get<'r>(&self, record: &'r Record, role: Role) -> Option<&'r str> {
         let fields = self.fields.iter().filter(|(of, _)| *of == role);
         let mut values = fields.filter_map(|(_, name)| record.get(name));
@@ -125,7 +125,7 @@ impl Layout {
         }
     }
 
-    /// The object that a record names: by one field, or by several together.
+    /// Returns the record's key. Several key fields are combined into a JSON array.
     pub(super) fn key(&self, record: &Record) -> Option<String> {
         let fields = self.fields.iter().filter(|(of, _)| *of == Role::Key);
         let parts: Vec<&str> = fields
@@ -139,28 +139,28 @@ impl Layout {
         }
     }
 
-    /// Takes an unknown field for the key, or for a part of it.
+    /// Treats an unrecognised field as the key, or as part of a composite key.
     pub(super) fn take_key(&mut self, name: &str) {
         self.ignored.retain(|ignored| ignored != name);
         self.fields.push((Role::Key, name.to_owned()));
     }
 
-    /// Whether the file says it.
+    /// Returns whether any field has this role.
     pub(super) fn has(&self, role: Role) -> bool {
         self.fields.iter().any(|(of, _)| *of == role)
     }
 
-    /// All fields of a role.
+    /// Returns the names of all fields with this role.
     pub(super) fn names(&self, role: Role) -> impl Iterator<Item = &str> {
         self.fields.iter().filter(move |(of, _)| *of == role).map(|(_, name)| name.as_str())
     }
 
-    /// The first field of a role.
+    /// Returns the name of the first field with this role, or `""` if there is none.
     pub(super) fn name(&self, role: Role) -> &str {
         self.fields.iter().find(|(of, _)| *of == role).map_or("", |(_, name)| name)
     }
 
-    /// Whether whole operations have no field for their end.
+    /// Returns whether each line is an operation with an invocation time but no completion time.
     pub(super) fn lacks_ends(&self) -> bool {
         self.has(Role::Begin)
             && ![Role::End, Role::Time, Role::Duration, Role::Type]
@@ -168,15 +168,16 @@ impl Layout {
                 .any(|role| self.has(role))
     }
 
-    /// The field whose unit all times are given in: the finest, where names say it.
+    /// Returns the time field with the finest unit suffix. All times are converted to its unit.
     pub(super) fn clock(&self) -> &str {
         let roles = [Role::Time, Role::Begin, Role::End, Role::Duration].into_iter();
         let names = roles.filter(|role| self.has(*role)).map(|role| self.name(role));
         names.min_by_key(|name| unit_ns(name).unwrap_or(i128::MAX)).unwrap_or_default()
     }
 
-    /// A duration would give operations their ends. Its unit is often another than that of their
-    /// begins, and an end that is too early accuses the store.
+    /// Adopts a duration field if completion times are missing, or asks the user unless both units
+    /// are known. A duration often has another unit than the start, and too early an end causes
+    /// false positives.
     fn ask_for_duration(&mut self, given: &FieldNames) -> Result<(), Question> {
         let is_span = |name: &String| {
             given.role(name).is_none() && SPANS.iter().any(|span| plain(name).contains(span))
@@ -200,17 +201,18 @@ impl Layout {
         })
     }
 
-    /// Whether every field has the name that it has in Squall's own files.
+    /// Returns whether every field has the name that Squall's native format uses.
     pub(super) fn is_own(&self) -> bool {
         let known = ["time", "type", "process", "f", "key", "value", "index", "error"];
         let is_own = |name: &str, role: Role| role.word() == name && known.contains(&name);
-        // Which node was asked decides nothing, and normalisation finds an expected value by itself.
+        // The node does not affect the verdict, and normalisation finds the expected value by
+        // itself.
         self.fields
             .iter()
             .all(|(role, name)| is_own(name, *role) || matches!(role, Role::Node | Role::Expected))
     }
 
-    /// Leaves one field for each role, unless lines have one or the other.
+    /// Keeps one field per role, unless the fields never occur together or form a composite key.
     fn settle_rivals(&mut self, sample: &[Record], given: &FieldNames) -> Result<(), Question> {
         let is_own = |name: &str, role: Role| name == role.word() || OWN.contains(&name);
         self.fields.light_sort_by_key(|(role, name)| !is_own(name, *role));
@@ -258,7 +260,8 @@ impl Layout {
         Ok(())
     }
 
-    /// A number that each line has for itself does not join two of them.
+    /// Ignores an ID field that cannot pair lines, because all IDs are unique or one occurs more
+    /// than twice.
     fn drop_line_numbers(&mut self, sample: &[Record]) {
         let Some((_, name)) = self.fields.iter().find(|(role, _)| *role == Role::Id).cloned()
         else {
@@ -274,8 +277,8 @@ impl Layout {
         }
     }
 
-    /// Asks for what no file can do without, if a field that means nothing may be it. The option that
-    /// is proposed also says what the other fields may mean.
+    /// Asks the user about an essential role that is missing, or that an unrecognised field may
+    /// have. The proposed option also includes guesses for the other fields.
     fn ask_for_missing(&self, sample: &[Record], given: &FieldNames) -> Result<(), Question> {
         let is_txn = |record: &Record| {
             self.get(record, Role::Value).is_some_and(|value| value.starts_with("[["))
@@ -294,7 +297,8 @@ impl Layout {
             return Ok(());
         }
         let proposal = Proposal::of(self, open, sample, given);
-        // A number that grows from line to line may be anything.
+        // An increasing number could be anything, so a time or function guess also needs a fitting
+        // name.
         let matters = |(role, name): &(Role, String)| {
             !is_left_to_model(*role, given)
                 && (!matches!(role, Role::Time | Role::F) || looks_like(name, *role, sample))
@@ -343,7 +347,7 @@ impl Layout {
             what += &format!("{also}none of the fields {} gives the written value", listed(sample));
         }
         let mut answers = vec![(String::new(), items)];
-        // Without a type or a value nothing can be read.
+        // Only times and processes are optional; a file cannot be read without types or values.
         let may_be_ignored = |(role, _): &(Role, String)| {
             matches!(role, Role::Time | Role::Begin | Role::End | Role::Process)
         };
@@ -360,13 +364,13 @@ impl Layout {
     }
 }
 
-/// A model program finds the values among the fields itself, so the user is not asked for them.
+/// Returns whether a value role is left to the user's model program, which finds values by itself.
 fn is_left_to_model(role: Role, given: &FieldNames) -> bool {
     given.is_verbatim()
         && matches!(role, Role::Value | Role::Argument | Role::Result | Role::Expected | Role::New)
 }
 
-/// The fields of the first records.
+/// Formats up to 12 field names of the sample for a message.
 fn listed(sample: &[Record]) -> String {
     let names: BTreeSet<String> =
         sample.iter().flat_map(|record| &record.fields).map(|(name, _)| shown(name)).collect();

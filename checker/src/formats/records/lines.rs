@@ -1,4 +1,4 @@
-//! Lines of JSON as steps, parsed on several threads.
+//! Parses JSON lines into records on several threads, and passes them to the event collector.
 
 use super::record::Record;
 use super::source::{at, bad_json};
@@ -9,10 +9,10 @@ use crate::history::chunks::{self, Chunking, LineReader};
 use crate::history::error::{ReadError, ReadErrorKind};
 use crate::history::read::LINE_BYTES_MAX;
 
-/// Takes up all lines of a file, and returns how many there are.
+/// Adds all lines of a file to `collector`, and returns the number of lines.
 ///
 /// # Errors
-/// The first of the file.
+/// Returns the first error in the file.
 pub(super) fn read(
     source: Source<'_>,
     steps: &mut Steps<'_>,
@@ -27,11 +27,9 @@ pub(super) fn read(
 struct Lines<'l, 's> {
     steps: &'l mut Steps<'s>,
     findings: &'l Findings,
-    /// How many lines were taken up.
     number: u64,
 }
 
-/// A line without what ends it.
 fn text_of(line: &[u8]) -> &[u8] {
     let text = line.strip_suffix(b"\n").unwrap_or(line);
     text.strip_suffix(b"\r").unwrap_or(text)
@@ -44,7 +42,7 @@ impl LineReader for Lines<'_, '_> {
 
     fn parse(piece: &[u8], begin: usize) -> Option<(Record, usize)> {
         let end = begin + memchr::memchr(b'\n', &piece[begin..])? + 1;
-        // The part that takes it up knows its number.
+        // The line number is not known yet; `take_rows` supplies it.
         let record = Record::of_json(text_of(&piece[begin..end]), 0).ok()?;
         Some((record, end))
     }

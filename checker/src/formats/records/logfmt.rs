@@ -1,16 +1,16 @@
-//! Lines of names with their values, as many programs log: `time=1 client=a op=write value="a b"`.
+//! Parses logfmt lines such as `time=1 client=a op=write value="a b"`.
 
 use super::record::Record;
 use super::roles::Role;
 use super::table::json_of;
 
-/// Fewest fields of an operation.
+/// Minimum number of fields in an operation line.
 const FIELDS_MIN: usize = 3;
 
-/// Whether a file consists of such lines, as far as its begin shows it, and says what operations do.
+/// Returns whether a file starts with logfmt lines, at least one of which has a function field.
 pub(super) fn is_in(head: &str) -> bool {
     let mut lines: Vec<&str> = head.lines().filter(|line| !line.trim().is_empty()).collect();
-    // The last one may be cut.
+    // The last line may be truncated.
     if !head.ends_with('\n') && lines.len() > 1 {
         lines.pop();
     }
@@ -21,7 +21,7 @@ pub(super) fn is_in(head: &str) -> bool {
     records.is_some_and(|records| records.iter().any(says_function))
 }
 
-/// The record of a line; `None` if it is of another form.
+/// Parses one logfmt line; `None` if it is malformed or has too few fields.
 pub(super) fn record(line: &str, number: u64) -> Option<Record> {
     let mut fields = Vec::new();
     let mut rest = line.trim();

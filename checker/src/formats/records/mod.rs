@@ -1,20 +1,21 @@
-//! Histories of other recorders, whatever their fields, types and functions are called.
+//! The general reader for histories from other recorders, whatever they call their fields, event
+//! types and functions.
 //!
 //! ```text
-//! roles, words   names that mean one thing
-//! given          what the user says about the others, `--fields time=t_ns,write=set`
-//! source         lines, forms, tables and calls as records: names with values
-//! layout         which field says what
-//! doubts         fields that may say that an operation failed
-//! clock          numbers, texts and dates as times
-//! lines          lines of JSON as records, on several threads
-//! proposal       what names that Squall does not know may mean, for the question
-//! steps, join    records become the operations of a history
-//! question       what only the user can say, with the option that says it
+//! roles, synonyms  field, type and function names with a single meaning
+//! mapping          the user's names for the rest, `--fields time=t_ns,write=set`
+//! source           JSON lines, EDN maps, tables and calls as name-value records
+//! layout           the role of each field
+//! failure_hints    unknown fields that may report a failure
+//! clock            timestamps from numbers, strings and dates
+//! lines            parallel parsing of JSON lines
+//! proposal         guesses for unknown names, suggested in error messages
+//! events, join     records become events, and events become operations
+//! question         errors that ask the user for a `--fields` option
 //! ```
 //!
-//! A file that is spelled as ours is read by its own reader, which is faster. Which one reads a
-//! file is decided by its begin.
+//! A file in one of Squall's native formats goes to a dedicated, faster reader. The start of the
+//! file decides which reader is used.
 
 mod calls;
 mod clock;
@@ -61,51 +62,50 @@ use crate::history::error::ReadError;
 use crate::history::line::EVENT_FIELDS;
 use crate::history::pairing::ACTORS;
 
-/// Whether Squall knows a function by this name.
+/// Returns whether Squall has a function of exactly this name.
 pub(crate) fn is_function(name: &str) -> bool {
     words::FUNCTIONS.contains(&name)
 }
 
-/// Whether a function only looks at its object.
+/// Returns whether a function only observes its object.
 pub(super) fn is_observer(name: &str) -> bool {
     matches!(name, "read" | "get" | "contains" | "poll") || is_batch_read(name)
 }
 
-/// Squall's names for the functions of a file that a fast reader has read; `None` if only the user can
-/// tell.
+/// Maps the function names that a fast reader found to Squall's names; `None` if one is ambiguous.
 pub(super) fn translate_functions(names: &[&str], given: &FieldNames) -> Option<Vec<String>> {
     let functions =
         Functions::of(names.iter().map(|&name| name.to_owned()), given, |_| false).ok()?;
     Some(names.iter().map(|name| functions.get(name).unwrap_or(name).to_owned()).collect())
 }
 
-/// The name that a JSON text stands for: a string without its quotes, anything else as it is.
+/// Converts JSON text to a name: a string loses its quotes and any leading colon.
 pub(super) fn name_of(json: &str) -> String {
     words(json)
 }
 
-/// The first records of a file.
+/// The first records of a file, from which its layout is inferred.
 pub(super) struct Sample {
     writing: Writing,
     records: Vec<Record>,
 }
 
 impl Sample {
-    /// The records that these bytes hold, which may end anywhere.
+    /// Parses the records in `head`, which may end in the middle of a record.
     pub(super) fn of(writing: Writing, head: &[u8], given: &FieldNames) -> Sample {
         let mut records = Vec::new();
         let mut take = |record: Record| {
             records.push(record.with_nested(given).into_owned());
             Ok(())
         };
-        // What is wrong with the file is said when it is read.
+        // Errors are ignored here; they are reported when the whole file is read.
         let source = Box::new(Cursor::new(head.to_vec()));
         drop(writing.each(source, &Findings::default(), &mut take));
         records.retain(|record| !is_of_actor(record) && !feed::is_feed(record, given));
         Sample { writing, records }
     }
 
-    /// Whether Squall's own readers know every name and every time in it.
+    /// Returns whether a fast reader understands every name and timestamp in the sample.
     pub(super) fn is_own(&self, given: &FieldNames) -> bool {
         let has = |name: &str| self.records.iter().any(|record| record.get(name).is_some());
         if self.needs_own_reader() {
@@ -126,17 +126,17 @@ impl Sample {
         }
     }
 
-    /// Whether the general reader cannot take the file: it has no records, or it has the requests of
+    /// Returns whether the general reader cannot handle the file: it has no records, or comes from
     /// etcd's tests.
     pub(super) fn needs_own_reader(&self) -> bool {
         self.records.is_empty() || self.records.iter().any(|it| it.get("Input.Type").is_some())
     }
 
-    /// Whether every old name occurs, and no new name is taken by another field.
+    /// Returns whether every old name occurs and no new name collides with another field.
     pub(super) fn can_take(&self, renames: &Renames) -> bool {
         let has = |name: &str| self.records.iter().any(|record| record.get(name).is_some());
         let is_renamed = |name: &str| renames.names.iter().any(|(old, _)| old == name);
-        // The fast readers take only texts and integers for names.
+        // The fast readers accept only strings and integers as keys, nodes and processes.
         let is_name = |old: &str| {
             let mut values = self.records.iter().filter_map(|record| record.get(old));
             values.all(|it| it.starts_with('"') || it == "null" || it.parse::<u64>().is_ok())
@@ -154,7 +154,8 @@ impl Sample {
                 .is_ok_and(|layout| possible_key(&layout, given, &self.records).is_some())
     }
 
-    /// Whether the keys may stand in the values, as in histories of Jepsen's.
+    /// Returns whether values may be `[key value]` tuples, as in Jepsen's independent-key
+    /// histories.
     fn has_tuples(&self) -> bool {
         let is_pair = |record: &Record| {
             record.get("f").map(words).is_some_and(|f| f != "cas")
@@ -168,19 +169,19 @@ impl Sample {
             record.get("value").is_none_or(|value| !value.starts_with("[["))
                 && record.fields.iter().all(|(name, _)| EVENT_FIELDS.contains(&name.as_str()))
         };
-        // What is missing in a line of ours is said by its reader.
+        // If standard fields are merely missing, the fast reader reports that.
         if self.records.iter().all(|record| is_known(record) && record.get("f").is_none()) {
             return true;
         }
         let begins = |record: &Record| {
             record.get("type").map(words).is_some_and(|kind| kind == "invoke" || kind == "info")
         };
-        // In EDN an end finds its begin by the function, if no process is named.
+        // In EDN without processes, completions are matched to invocations by function.
         let may_be_nameless = self.writing == Writing::Edn;
         let is_own = |record: &Record| {
             is_own_event(record) && (may_be_nameless || record.get("process").is_some())
         };
-        // Only the general reader joins the two values of a `cas` from two fields.
+        // Only the general reader can combine the two values of a `cas` from separate fields.
         let has_pairs = |layout: &Layout| {
             let mut conditional =
                 self.records.iter().filter(|it| layout.get(it, Role::Expected).is_some());
@@ -192,8 +193,8 @@ impl Sample {
             && !self.has_reused_processes()
     }
 
-    /// Whether a client goes on under its number after an operation of unknown outcome. In a file of
-    /// ours it gets a new one.
+    /// Returns whether a process number is used again after an indeterminate operation, which
+    /// Squall's own format forbids.
     fn has_reused_processes(&self) -> bool {
         let mut open = BTreeSet::new();
         let mut retired = BTreeSet::new();
@@ -219,7 +220,7 @@ impl Sample {
             self.records.iter().filter_map(|record| record.get("f")).map(words).collect();
         let names = names.into_iter().filter(|name| !given.ignores(name));
         let functions = Functions::of(names, given, |_| false);
-        // The fast reader of EDN would take it for Porcupine's format, which has no absent keys.
+        // The fast EDN reader would treat the file as Porcupine's format, which has no absent keys.
         let has_deletes =
             |it: &Functions| self.writing == Writing::Edn && it.get("delete").is_some();
         functions.is_ok_and(|functions| !functions.rename() && !has_deletes(&functions))
@@ -230,9 +231,9 @@ fn is_of_actor(record: &Record) -> bool {
     record.get("process").map(words).is_some_and(|name| ACTORS.contains(&name.as_str()))
 }
 
-/// Whether a line is spelled as ours, right or wrong.
+/// Returns whether a record spells its time and type as Squall's event format does, valid or not.
 fn is_own_event(record: &Record) -> bool {
-    // A text which is not a time is refused by name.
+    // A string that is no timestamp goes to the general reader, whose error names the field.
     let is_time = |value: &str| {
         matches!(value, "null" | "-1")
             || value.parse::<u64>().is_ok()
@@ -256,7 +257,7 @@ fn is_own_row(record: &Record) -> bool {
         && ["inv", "ret"].into_iter().all(|name| record.get(name).is_none_or(is_time))
 }
 
-/// What the functions of these records mean.
+/// Maps the function names in these records to Squall's functions.
 fn functions_of(
     records: &[Record],
     layout: &Layout,
@@ -276,11 +277,10 @@ fn functions_of(
     Functions::of(names.into_iter(), given, sees_lists)
 }
 
-/// Reads a file whose begin is known.
+/// Reads a whole file, with the layout inferred from `sample`.
 ///
 /// # Errors
-/// With the line, if it cannot be read; with the option that helps, if only the user can say what
-/// it means.
+/// Reports the malformed line, or the `--fields` option that would resolve an ambiguity.
 pub(super) fn read(
     source: Source<'_>,
     sample: &Sample,
@@ -309,7 +309,7 @@ pub(super) fn read(
     let lines = match &sample.writing {
         Writing::Json => lines::read(source, &mut steps, findings, chunking)?,
         Writing::Edn => {
-            // Extra fields are found by their line, so maps that share one get a number each.
+            // Extra fields are indexed by line, so maps on the same line each get their own number.
             let mut line = 0;
             Writing::Edn.each(source, findings, &mut |record| {
                 line = record.line.max(line + 1);

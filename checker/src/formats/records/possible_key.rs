@@ -1,5 +1,5 @@
-//! A field of an unknown name that may say on which object an operation acts: `sku`, `account`. Beside
-//! a key it may be a part of it, as a `table` is.
+//! Detects an unrecognised field that may be the key, such as `sku` or `account`. If the file has a
+//! key already, the field may be part of a composite key, as `table` is.
 
 use std::collections::BTreeMap;
 
@@ -9,15 +9,15 @@ use super::record::{Record, words};
 use super::roles::{Role, plain};
 use super::words::Stage;
 
-/// Parts of names that speak of the request, the client or the line.
+/// Substrings of field names that describe the request, the client or the log line, not the key.
 const OF_OTHERS: [&str; 20] = [
     "latency", "duration", "elapsed", "attempt", "retry", "retries", "version", "revision", "seq",
     "offset", "level", "logger", "message", "comment", "trace", "span", "region", "zone",
     "address", "port",
 ];
 
-/// The field that may be the key, or a part of it. Each begin of an operation has it, the end has the
-/// same or none, and some operations share it.
+/// Returns the field that may be the key or part of it. Every invocation must have the field, a
+/// completion must repeat or omit it, and some operations must share a value.
 pub(super) fn possible_key(
     layout: &Layout,
     given: &FieldNames,
@@ -33,7 +33,7 @@ pub(super) fn possible_key(
     open.find(|name| may_be_key(name, layout, sample) && splits_keys(name, layout, sample)).cloned()
 }
 
-/// Whether operations on one key have different values in this field.
+/// Returns whether operations on the same key have different values in this field.
 fn splits_keys(name: &str, layout: &Layout, sample: &[Record]) -> bool {
     let mut seen: BTreeMap<String, &str> = BTreeMap::new();
     sample.iter().any(|record| {
@@ -43,7 +43,7 @@ fn splits_keys(name: &str, layout: &Layout, sample: &[Record]) -> bool {
     })
 }
 
-/// Whether a name speaks of the request, the client or the line.
+/// Returns whether a field name describes the request, the client or the log line.
 pub(super) fn speaks_of_others(name: &str) -> bool {
     let plain = plain(name.rsplit('.').next().unwrap_or(name));
     OF_OTHERS.iter().any(|other| plain.contains(other))
@@ -54,12 +54,12 @@ fn may_be_key(name: &str, layout: &Layout, sample: &[Record]) -> bool {
         return false;
     }
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    // What each process has named last.
+    // The field's value in each process's latest invocation.
     let mut named: BTreeMap<&str, &str> = BTreeMap::new();
     for record in sample {
         let process = layout.get(record, Role::Process).unwrap_or_default();
         let Some(value) = record.get(name).filter(|value| *value != "null") else {
-            // Its begin has said it.
+            // A completion may omit the value that its invocation had.
             if named.contains_key(process) && layout.has(Role::Type) {
                 continue;
             }
@@ -112,7 +112,8 @@ mod tests {
         let (tea, rum) = (r#","sku":"tea""#, r#","sku":"rum""#);
         assert_eq!(found([tea, tea, rum, rum, tea, tea]).as_deref(), Some("sku"));
         assert_eq!(found([tea, "", rum, "", tea, ""]).as_deref(), Some("sku"));
-        // Another value at the end, none at a begin, one for all, and one for each.
+        // No key: a completion differs, an invocation lacks the field, or values are all equal or
+        // unique.
         assert_eq!(found([tea, rum, rum, rum, tea, tea]), None);
         assert_eq!(found([tea, tea, rum, rum, "", ""]), None);
         assert_eq!(found([tea, tea, tea, tea, tea, tea]), None);

@@ -1,7 +1,7 @@
-//! What names that Squall does not know may mean, by what stands under them.
+//! Guesses the roles of unrecognised fields from their values.
 //!
-//! Nothing is read by this. It fills in the option that a question proposes, as far as one field
-//! alone fits.
+//! The guesses never affect how a file is read. They only fill in the `--fields` option that an
+//! error message suggests, and only where exactly one field fits.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,19 +15,19 @@ use super::words::{Meaning, SEE, Stage};
 use crate::history::event::EventType;
 use crate::sorting::LightSort as _;
 
-/// Words that a field of types may have.
+/// Maximum number of distinct values in an event type field.
 const STAGES_MAX: usize = 6;
 
-/// The fields and words of a file that have a meaning only if the user says so.
+/// Guessed `--fields` items that the user must confirm.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Proposal {
     pub(super) fields: Vec<(Role, String)>,
-    /// Words for types.
+    /// Pairs of a Squall event type and the file's name for it.
     pub(super) words: Vec<(&'static str, String)>,
 }
 
 impl Proposal {
-    /// What the `open` fields of these records may say that no field of the layout says.
+    /// Guesses which of the roles missing from the layout the `unassigned` fields have.
     pub(super) fn of(
         layout: &Layout,
         open: Vec<String>,
@@ -48,12 +48,12 @@ impl Proposal {
         found.proposal
     }
 
-    /// The field that is proposed for this role.
+    /// Returns the field that is proposed for this role.
     pub(super) fn field(&self, role: Role) -> Option<&str> {
         self.fields.iter().find(|(of, _)| *of == role).map(|(_, name)| name.as_str())
     }
 
-    /// Each item as a user types it.
+    /// Returns the guesses as `OURS=THEIRS` items.
     pub(super) fn items(&self) -> Vec<String> {
         let fields = self.fields.iter().map(|(role, name)| format!("{}={name}", role.word()));
         fields.chain(self.words.iter().map(|(ours, theirs)| format!("{ours}={theirs}"))).collect()
@@ -78,7 +78,7 @@ impl Finding<'_> {
         own.or_else(|| value_of(record, self.proposal.field(role)?))
     }
 
-    /// Takes the field if it is the only one that fits, or the only one whose name says so, too.
+    /// Proposes a field for `role` if it alone fits, using the field names to break ties.
     fn take(&mut self, role: Role, fits: impl Fn(&Self, &str) -> bool) -> Option<String> {
         let mut fitting: Vec<&String> = self.open.iter().filter(|name| fits(self, name)).collect();
         if fitting.len() > 1 {
@@ -91,7 +91,7 @@ impl Finding<'_> {
         Some(name)
     }
 
-    /// Two times a line are the begin and the end of an operation. Of several the closest are.
+    /// Proposes two time fields as invocation and completion, choosing the closest pair.
     fn spans(&mut self) {
         if [Role::Type, Role::Time, Role::Begin, Role::End].into_iter().any(|role| self.has(role)) {
             return;
@@ -115,7 +115,8 @@ impl Finding<'_> {
         }
     }
 
-    /// Of each operation one line says that it begins, and the next one that it ended.
+    /// Proposes the event type field and its values, from lines that pair up as invocation and
+    /// completion.
     fn stages(&mut self) {
         if [Role::Begin, Role::End].into_iter().any(|role| self.has(role)) {
             return;
@@ -126,7 +127,7 @@ impl Finding<'_> {
             let is_known = first.is_none_or(|word| self.stage(&word).is_some());
             Some(name).filter(|name| !is_known && self.alike(name).is_some())
         } else {
-            // The more both lines of an operation have in common, the likelier they are of one.
+            // The more fields two lines share, the more likely they belong to the same operation.
             let alike = |name: &String| Some((self.alike(name)?, name.clone()));
             let mut found: Vec<(usize, String)> = self.open.iter().filter_map(alike).collect();
             found.sort();
@@ -146,8 +147,9 @@ impl Finding<'_> {
         }
     }
 
-    /// How many fields are the same on both lines of each operation, if the first word under this name
-    /// begins operations, and the others end them: those of a process, or one after the other.
+    /// Pairs the lines, assuming that the first value of field `name` marks invocations and all
+    /// others mark completions. Returns how many other fields agree within every pair, or `None` if
+    /// pairing fails.
     fn alike(&self, name: &str) -> Option<usize> {
         let words = words_of(name, self.sample);
         let kinds: BTreeSet<&String> = words.iter().collect();
@@ -195,8 +197,8 @@ impl Finding<'_> {
         self.given.stage(word).or_else(|| Stage::of(word))
     }
 
-    /// Words for outcomes that nobody knows. Most operations succeed, and an unknown outcome accuses
-    /// no store.
+    /// Proposes event types for unrecognised outcome values. The most frequent becomes `ok` unless
+    /// success is already known; the rest become `info`, which cannot cause a false positive.
     fn outcomes(&mut self) {
         let says_it = |record: &Record| {
             let kind = self.layout.get(record, Role::Type).map(words);
@@ -219,7 +221,7 @@ impl Finding<'_> {
         }
     }
 
-    /// Whether a line begins an operation; all do where a line is a whole one.
+    /// Returns whether a record is an invocation. Without a type field, every record is one.
     fn is_begin(&self, record: &Record) -> bool {
         let Some(word) = self.get(record, Role::Type).map(words) else { return true };
         let mut proposed = self.proposal.words.iter();
@@ -227,7 +229,8 @@ impl Finding<'_> {
             || self.stage(&word) == Some(Stage::Begun)
     }
 
-    /// What some operations are asked with, and others return.
+    /// Proposes as the value a field that only some invocations have, and that some completions
+    /// have.
     fn value(&mut self) {
         let has_value =
             [Role::Value, Role::Argument, Role::Result].into_iter().any(|role| self.has(role));
@@ -245,7 +248,8 @@ impl Finding<'_> {
         self.take(Role::Value, is_value);
     }
 
-    /// What writes are asked with stands in one column, and what reads return in another one.
+    /// Proposes a field that only writes have as the argument, and one that only reads have as the
+    /// result.
     fn sides(&mut self) {
         let roles = [Role::Type, Role::Value, Role::Argument, Role::Result];
         if !self.has(Role::F) || roles.into_iter().any(|role| self.has(role)) || self.is_bare() {
@@ -269,14 +273,15 @@ impl Finding<'_> {
         }
     }
 
-    /// Whether all words are functions that Squall knows.
+    /// Returns whether all values of a field are function names that Squall knows.
     fn is_named_function(&self, name: &str) -> bool {
         let words = words_of(name, self.sample);
         let is_known = |word: &String| !matches!(Meaning::of(word), Meaning::Unknown);
         !words.is_empty() && words.iter().all(is_known)
     }
 
-    /// Whether it depends on this field alone if an operation is asked with a value.
+    /// Returns whether this field alone determines if an invocation has a value, as a function
+    /// would.
     fn is_function(&self, name: &str) -> bool {
         let mut asks: BTreeMap<String, bool> = BTreeMap::new();
         for record in self.sample.iter().filter(|record| self.is_begin(record)) {
@@ -291,7 +296,7 @@ impl Finding<'_> {
         asks.len() == 2
     }
 
-    /// Whether no operation needs a value, as those of locks.
+    /// Returns whether no sampled operation takes a value, as with locks.
     fn is_bare(&self) -> bool {
         let is_bare = |record: &Record| {
             let function = self.get(record, Role::F).map(words).unwrap_or_default();
@@ -300,7 +305,7 @@ impl Finding<'_> {
         self.sample.iter().all(is_bare)
     }
 
-    /// What is left, if it is one field.
+    /// Proposes the only remaining non-empty field as the value, if operations need one.
     fn last_value(&mut self) {
         let roles = [Role::Value, Role::Argument, Role::Result];
         let has_value = roles.into_iter().any(|role| self.has(role));
@@ -312,7 +317,8 @@ impl Finding<'_> {
         }
     }
 
-    /// What names the process begins an operation and ends it before it begins another one.
+    /// Proposes the process field: by its name, or because invocations and completions alternate
+    /// for each of its values.
     fn process(&mut self) {
         if self.has(Role::Process) || self.has(Role::Id) {
             return;
@@ -331,7 +337,7 @@ impl Finding<'_> {
         }
     }
 
-    /// Times never go back, and hardly any two are the same.
+    /// Proposes as the time a field whose values never decrease and are mostly distinct.
     fn time(&mut self) {
         if [Role::Time, Role::Begin, Role::End].into_iter().any(|role| self.has(role)) {
             return;
@@ -345,13 +351,13 @@ impl Finding<'_> {
     }
 }
 
-/// Whether nobody can judge this function without knowing its value.
+/// Returns whether operations of this function cannot be checked without their argument.
 pub(super) fn takes_value(function: &str) -> bool {
     let of = Meaning::of(function);
     matches!(of, Meaning::Is("write" | "put" | "cas" | "append" | "enqueue"))
 }
 
-/// What stands under a name; `None` for nothing.
+/// Returns a field's value, unless it is missing, null or an empty string.
 fn value_of<'r>(record: &'r Record, name: &str) -> Option<&'r str> {
     record.get(name).filter(|value| !matches!(*value, "null" | "\"\""))
 }
@@ -360,7 +366,7 @@ pub(super) fn words_of(name: &str, sample: &[Record]) -> Vec<String> {
     sample.iter().filter_map(|record| value_of(record, name)).map(words).collect()
 }
 
-/// The times under a name, if all are some of one kind.
+/// Returns a field's timestamps if the sample has several and all are numbers or all are dates.
 fn times(name: &str, sample: &[Record]) -> Option<Vec<i128>> {
     let time = |record: &Record| match Stamp::of(record.get(name)?)? {
         Stamp::Number(time) => Some((false, time)),

@@ -1,24 +1,24 @@
-//! What only the user can say, asked with the option that says it.
+//! Builds errors that describe an ambiguity and suggest `--fields` options to resolve it.
 
 use super::given::FieldNames;
 use super::source::at;
 use crate::escape::visible;
 use crate::history::error::{ReadError, ReadErrorKind};
 
-/// Longest name of the file in a message, in characters.
+/// Maximum length of a name from the file when it is quoted in a message.
 const SHOWN_CHARS_MAX: usize = 40;
 
-/// A question about the names in a file.
+/// An ambiguity about the names in a file that only the user can resolve.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Question {
-    /// What is open, lower case, without a full stop.
+    /// Description of the ambiguity, in lower case and without a full stop.
     pub(super) what: String,
-    /// The answers: for what each stands, and the items of the option.
+    /// The possible answers, each a description and its `--fields` items.
     pub(super) answers: Vec<(String, Vec<String>)>,
 }
 
 impl Question {
-    /// The error that asks it. What the user has said already stays in the option.
+    /// Converts the question to an error. The suggested options keep the user's existing items.
     pub(super) fn asked(self, line: Option<u64>, given: &FieldNames) -> ReadError {
         let answers = self.answers.into_iter().map(|(purpose, items)| {
             let mut all = given.typed();
@@ -38,7 +38,7 @@ impl Question {
     }
 }
 
-/// The option with these items, as a shell takes it.
+/// Formats a `--fields` option with these items, quoted for a shell if necessary.
 pub(super) fn option(items: &[String]) -> String {
     let items = visible(&items.join(","), 1_000);
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "_.,=:@%+/-…".contains(c);
@@ -49,7 +49,7 @@ pub(super) fn option(items: &[String]) -> String {
     }
 }
 
-/// A name of the file in a message.
+/// Formats a name from the file for a message: escaped, truncated and in backticks.
 pub(super) fn shown(name: &str) -> String {
     format!("`{}`", visible(name, SHOWN_CHARS_MAX))
 }

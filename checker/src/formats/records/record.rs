@@ -1,4 +1,4 @@
-//! A line of any file as names and values.
+//! Represents a line of any input format as a list of field names and JSON values.
 
 use std::borrow::Cow;
 
@@ -12,26 +12,27 @@ use crate::formats::keys::name_of;
 use crate::formats::text::whole;
 use crate::history::extra_fields::object_fields;
 
-/// One line, or one form.
+/// The fields of one input line or EDN map.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Record {
-    /// Counted from 1.
+    /// Line number, starting at 1.
     pub(super) line: u64,
-    /// Names, and values as JSON text, in the order of the file. What stands in an object that only
-    /// holds fields has its name in front: `data.op`.
+    /// Field names and their values as JSON text, in file order. Members of a flattened envelope
+    /// object are prefixed with its name, as in `data.op`.
     pub(super) fields: Vec<(String, String)>,
 }
 
-/// The fields of an object in their order.
+/// Parses a JSON object into its fields, in order.
 fn fields_of(json: &[u8]) -> serde_json::Result<Vec<(String, &RawValue)>> {
     let fields = object_fields(json)?.into_iter();
     Ok(fields.map(|(name, value)| (name.0.into_owned(), value)).collect())
 }
 
-/// The fields of an event of Porcupine's. Its value is what was asked or what was returned.
+/// The fields of a Porcupine event. `value` is the input of a call or the output of a return.
 const PORCUPINE: [&str; 4] = ["clientid", "kind", "value", "id"];
 
-/// Names the two sides of such an event as its operations name them.
+/// Rewrites a Porcupine event's kind to `call` or `return`, and renames its value to `Input` or
+/// `Output`.
 fn name_sides(fields: &mut [(String, &RawValue)]) {
     let place = |wanted: &str| fields.iter().position(|(name, _)| plain(name) == wanted);
     let [Some(_), Some(kind), Some(value), Some(_)] = PORCUPINE.map(place) else { return };
@@ -47,7 +48,7 @@ fn name_sides(fields: &mut [(String, &RawValue)]) {
 }
 
 impl Record {
-    /// The object of a line of JSON.
+    /// Parses a line that holds one JSON object.
     pub(super) fn of_json(text: &[u8], line: u64) -> Result<Record, serde_json::Error> {
         let mut fields = fields_of(text)?;
         if fields.len() == PORCUPINE.len() {
@@ -60,7 +61,7 @@ impl Record {
         Ok(record)
     }
 
-    /// A map of EDN; `None` if it is another form.
+    /// Converts an EDN map; `None` for any other form.
     pub(super) fn of_edn(form: Form, line: u64) -> Option<Record> {
         let Form::Map(pairs) = form.untagged() else { return None };
         let mut record = Record { line, fields: Vec::with_capacity(pairs.len()) };
@@ -70,7 +71,7 @@ impl Record {
                 other => other.to_string(),
             };
             let role = Role::of_field(&name);
-            // A key is named as people say it, `:k3` as `k3`.
+            // Keys get their plain names, so `:k3` becomes `k3`.
             let value = match value.untagged() {
                 Form::Nil => "null".to_owned(),
                 keys @ (Form::Vector(_) | Form::List(_)) if role == Some(Role::Key) => {
@@ -79,7 +80,7 @@ impl Record {
                 key if role == Some(Role::Key) => {
                     serde_json::Value::from(name_of(&key)).to_string()
                 }
-                // Of a time it does not matter that it is written as a fraction.
+                // A float outside the value field, such as a timestamp, stays a plain number.
                 Form::Float(number) if role != Some(Role::Value) => format!("{number:?}"),
                 value => json_of(&value),
             };
@@ -88,7 +89,7 @@ impl Record {
         Some(record)
     }
 
-    /// Takes up a field, or the fields within it if it only holds them.
+    /// Adds a field. An envelope object such as `data` is flattened into its members.
     fn take(&mut self, name: String, value: &str, depth: usize) {
         if value.starts_with('{')
             && depth < 2
@@ -105,7 +106,8 @@ impl Record {
         self.fields.push((name, value.to_owned()));
     }
 
-    /// The record with those objects opened in which the user names a field, as in `data.step`.
+    /// Returns the record with each object flattened whose members the mapping names, as in
+    /// `data.step`.
     pub(super) fn with_nested(&self, given: &FieldNames) -> Cow<'_, Record> {
         let mut record = Cow::Borrowed(self);
         for path in given.field_names() {
@@ -130,9 +132,9 @@ impl Record {
     }
 }
 
-/// The words of a JSON text: those of a string without its quotes, a keyword without its colon.
+/// Converts JSON text to plain text: a string loses its quotes, and a keyword its colon.
 pub(super) fn words(json: &str) -> String {
-    // Most are a name or a number that stands for itself.
+    // Fast path for strings without escapes and for plain integers.
     let is_plain = |byte: u8| !matches!(byte, b'"' | b'\\' | 0..b' ');
     match json.strip_prefix('"').and_then(|text| text.strip_suffix('"')) {
         Some(text) if !text.starts_with(':') && text.bytes().all(is_plain) => {

@@ -1,9 +1,9 @@
-//! What a field of somebody else's line means, known by its name.
+//! Recognises the role of a field in another tool's history by its name.
 //!
-//! Here stand only names that can mean one thing. How a name is written does not matter:
-//! `startTime` is `start_time`.
+//! Only unambiguous names are listed. Case and separators are ignored, so `startTime` matches
+//! `start_time`.
 
-/// What a field says.
+/// The meaning of a field in a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Role {
     Time,
@@ -15,23 +15,23 @@ pub(super) enum Role {
     Index,
     Begin,
     End,
-    /// How long an operation took, where its end is missing.
+    /// Duration of the operation, used if the completion time is missing.
     Duration,
     Outcome,
     Error,
-    /// The number of the operation, by which its two lines find each other.
+    /// Operation ID that pairs an invocation with its completion.
     Id,
     Node,
-    /// What an operation was asked with, where its result has a field of its own.
+    /// The operation's argument, in files with a separate result field.
     Argument,
     Result,
-    /// The two values of a compare-and-set.
+    /// The expected value of a compare-and-set; `New` is its new value.
     Expected,
     New,
     Ignore,
 }
 
-/// What a user types for each.
+/// The name of each role in `--fields`.
 const TYPED: [(&str, Role); 19] = [
     ("time", Role::Time),
     ("type", Role::Type),
@@ -54,7 +54,7 @@ const TYPED: [(&str, Role); 19] = [
     ("ignore", Role::Ignore),
 ];
 
-/// The names of fields that mean one thing, without capitals, `_`, `-` and the like.
+/// Unambiguous field names for each role, in lower case and without separators.
 const KNOWN: [(Role, &[&str]); 17] = [
     (
         Role::Time,
@@ -232,7 +232,7 @@ const KNOWN: [(Role, &[&str]); 17] = [
     (Role::New, &["newvalue", "new"]),
 ];
 
-/// Objects that hold fields of the line, and of which side of the operation they speak.
+/// Names of envelope objects that contain a record's fields, with the role of a value inside each.
 const HOLDERS: [(&str, Option<Role>); 17] = [
     ("data", None),
     ("op", None),
@@ -254,21 +254,22 @@ const HOLDERS: [(&str, Option<Role>); 17] = [
 ];
 
 impl Role {
-    /// The role that a user names so.
+    /// Parses a role name as written in `--fields`.
     pub(super) fn typed(word: &str) -> Option<Role> {
         TYPED.iter().find(|(typed, _)| *typed == word).map(|(_, role)| *role)
     }
 
-    /// What a user types for it.
+    /// Returns the role's name in `--fields`.
     pub(super) fn word(self) -> &'static str {
         TYPED.iter().find(|(_, role)| *role == self).map_or("ignore", |(word, _)| word)
     }
 
-    /// The role of a field with this name; `input.value` is a value within an object.
+    /// Returns the role that a field name implies. A path such as `input.value` names a nested
+    /// field.
     pub(super) fn of_field(name: &str) -> Option<Role> {
         let (holder, inner) = name.rsplit_once('.').unwrap_or(("", name));
         let plain = plain(inner);
-        // What a request or its answer carries is a value.
+        // The body of a request is the argument, and the body of a response is the result.
         if let Some(Some(side)) = holder_side(holder)
             && matches!(plain.as_str(), "body" | "payload" | "content" | "data")
         {
@@ -279,7 +280,7 @@ impl Role {
         Some(if role == Role::Value { side.unwrap_or(role) } else { role })
     }
 
-    /// What a person calls it.
+    /// Returns the role's description for error messages.
     pub(super) fn description(self) -> &'static str {
         match self {
             Role::Time => "the timestamp",
@@ -305,13 +306,14 @@ impl Role {
     }
 }
 
-/// Whether an object of this name holds fields of the line, and of which side of the operation.
+/// Returns `None` unless `name` is an envelope object. The inner option is the role of a value in
+/// it.
 pub(super) fn holder_side(name: &str) -> Option<Option<Role>> {
     let plain = plain(name.rsplit('.').next().unwrap_or(name));
     HOLDERS.iter().find(|(holder, _)| *holder == plain).map(|(_, side)| *side)
 }
 
-/// A name without its way of writing: `startTime`, `start_time` and `START-TIME` are one.
+/// Lowercases a name and drops its separators, so that `startTime` and `START-TIME` compare equal.
 pub(super) fn plain(name: &str) -> String {
     name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
 }

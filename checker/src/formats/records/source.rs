@@ -1,4 +1,4 @@
-//! The lines or forms of a file as [`Record`]s, one after the other.
+//! Reads the lines or EDN maps of a file sequentially as [`RawRecord`]s.
 
 use std::io::{BufRead, BufReader, Read};
 
@@ -13,24 +13,24 @@ use crate::history::CutLine;
 use crate::history::error::{ReadError, ReadErrorKind};
 use crate::history::read::LINE_BYTES_MAX;
 
-/// Longest message about a line in characters: it may quote the line.
+/// Maximum length of a parse error message, which may quote the line.
 const ERROR_CHARS_MAX: usize = 200;
 
-/// How the operations of a file are written.
+/// The syntax in which a file's records are written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::formats) enum Writing {
-    /// An object a line.
+    /// One JSON object per line.
     Json,
     Edn,
     Table(Table),
-    /// `time=1 op=write value=5`.
+    /// Lines such as `time=1 op=write value=5`.
     Logfmt,
-    /// `w(1,10,0,1)`.
+    /// Lines such as `w(1,10,0,1)`.
     Calls,
 }
 
 impl Writing {
-    /// The text of a file that begins so and is neither JSON nor EDN.
+    /// Detects the syntax of a file that is neither JSON nor EDN from its first bytes.
     pub(in crate::formats) fn of_text(head: &[u8], is_named: bool) -> Option<Writing> {
         let text = String::from_utf8_lossy(head);
         if calls::are_in(&text) {
@@ -42,7 +42,7 @@ impl Writing {
         Table::of(&text, is_named).map(Writing::Table)
     }
 
-    /// Hands over each record, and returns how many lines there are.
+    /// Calls `visit` with each record, and returns the number of lines.
     pub(super) fn each(
         &self,
         source: Source<'_>,
@@ -99,10 +99,10 @@ impl Writing {
     }
 }
 
-/// Takes a line, its number, and whether it has no end.
+/// A callback that receives a line, its number, and whether it lacks a final newline.
 type TakeLine<'t> = dyn FnMut(&[u8], u64, bool) -> Result<(), ReadError> + 't;
 
-/// Each line that is not blank, with its number and whether it is the last one and has no end.
+/// Calls `visit` with each non-blank line, and returns the number of lines.
 fn lines(source: Source<'_>, take: &mut TakeLine<'_>) -> Result<u64, ReadError> {
     let mut source = BufReader::new(source);
     let (mut line, mut number) = (Vec::new(), 0);
@@ -121,7 +121,7 @@ fn lines(source: Source<'_>, take: &mut TakeLine<'_>) -> Result<u64, ReadError> 
         if count as u64 == bound {
             return Err(at(number, ReadErrorKind::LineTooLong { limit: LINE_BYTES_MAX }));
         }
-        // Behind the last separator of a table may be an empty cell.
+        // Strip only the line ending: a trailing tab may precede an empty table cell.
         let text = line.strip_suffix(b"\n").unwrap_or(&line);
         let text = text.strip_suffix(b"\r").unwrap_or(text);
         if !text.trim_ascii().is_empty() {
@@ -130,7 +130,8 @@ fn lines(source: Source<'_>, take: &mut TakeLine<'_>) -> Result<u64, ReadError> 
     }
 }
 
-/// Each map of EDN, which may stand in one vector or list.
+/// Calls `visit` with each EDN map, and returns the number of lines. The maps may be enclosed in a
+/// vector or list.
 fn forms(
     source: Source<'_>,
     take: &mut dyn FnMut(Record) -> Result<(), ReadError>,
@@ -162,7 +163,7 @@ fn forms(
     Ok(reader.line - u64::from(reader.column == 1 && reader.line > 1))
 }
 
-/// What is wrong with a line of JSON.
+/// Converts a serde error to a read error at this line.
 pub(super) fn bad_json(error: &serde_json::Error, line: u64) -> ReadError {
     let message = error.to_string();
     let reason = message.split(" at line ").next().unwrap_or_default();

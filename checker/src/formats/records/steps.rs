@@ -1,4 +1,5 @@
-//! Records as steps: the begin of an operation, its end, or both on one line.
+//! Converts records to events. An event is an invocation, a completion, or a whole operation on one
+//! line.
 
 use rustc_hash::FxHashSet;
 
@@ -24,22 +25,22 @@ use crate::history::pairing::ACTORS;
 use crate::history::values::{DEPTH_MAX, ValueId, ValueTable};
 use crate::history::vocabulary::{Term, reports_absence};
 
-/// No name.
+/// Name index that marks a missing field.
 pub(super) const NONE: u32 = u32::MAX;
 
-/// One line. Names are places in the tables of [`Steps`].
+/// One interpreted record. Its `u32` fields index the name table of [`EventCollector`].
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Step {
     pub(super) line: u64,
     pub(super) index: Option<u64>,
-    /// Of a whole operation, its begin.
+    /// Time of the event; for a whole operation, its invocation time.
     pub(super) time: Option<Stamp>,
-    /// Of a whole operation.
+    /// Completion time, if the record is a whole operation.
     pub(super) end: Option<Stamp>,
     pub(super) stage: Stage,
     pub(super) process: u32,
     pub(super) id: u32,
-    /// What it does; [`NONE`] if the line does not say it.
+    /// The function; [`NONE`] if the record has none.
     pub(super) f: u32,
     pub(super) key: u32,
     pub(super) node: u32,
@@ -48,28 +49,28 @@ pub(super) struct Step {
     pub(super) result: ValueId,
 }
 
-/// The steps of a file.
+/// Converts the records of a file to events and accumulates them.
 pub(super) struct Steps<'a> {
     pub(super) layout: Layout,
     pub(super) given: &'a FieldNames,
     findings: &'a Findings,
     functions: Functions,
-    /// Whether a line is a whole operation.
+    /// Whether each line is a whole operation rather than an invocation or a completion.
     pub(super) are_whole: bool,
-    /// Whether a read without a value saw nothing: an empty cell of a table.
+    /// Whether a read without a value returned null, as with an empty table cell.
     empty_is_null: bool,
     pub(super) steps: Vec<Step>,
     pub(super) names: Names,
     pub(super) values: ValueTable,
     pub(super) extra_fields: ExtraFields,
     pub(super) feed_lines: Vec<FeedLine>,
-    /// The times whose unit is coarser than that of others, and by how much.
+    /// Time fields with a coarser unit than the finest one, and their conversion factors.
     factors: Vec<(Role, i128)>,
     skipped: Option<(u64, u64)>,
     doubts: Vec<Doubt>,
-    /// For each doubt the lines that it is about.
+    /// For each failure hint, the lines that it marks as possibly failed.
     pub(super) doubted: Vec<MayHaveFailed>,
-    /// The number of the line that is taken up.
+    /// Number of the current line.
     line: u64,
 }
 
@@ -112,10 +113,10 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// Takes up a line of this number.
+    /// Interprets a record and appends its event, or counts the line as skipped.
     ///
     /// # Errors
-    /// With the line, if it says something that nobody can read.
+    /// Fails if the record's function, type, time or value cannot be interpreted.
     pub(super) fn take(&mut self, record: &Record, line: u64) -> Result<(), ReadError> {
         self.line = line;
         let record = &*record.with_nested(self.given);
@@ -127,14 +128,14 @@ impl<'a> Steps<'a> {
         let text = |role: Role| self.layout.get(record, role).filter(|value| *value != "null");
         let process = text(Role::Process).map(words);
         let f = text(Role::F).map(words);
-        // Beside others that say what they do: a title, or the sums below a table.
+        // A table row without a function is a title or a totals row.
         let is_other = self.empty_is_null && self.are_whole && self.layout.has(Role::F);
         if f.is_none() && (is_other || (process.is_none() && text(Role::Id).is_none())) {
             let count = self.skipped.map_or(0, |(_, count)| count);
             self.skipped = Some((self.skipped.map_or(line, |(first, _)| first), count + 1));
             return Ok(());
         }
-        // What the nemesis did has words of its own.
+        // Nemesis events have their own function names, which are not translated.
         let is_mark = process.as_deref().is_some_and(|name| ACTORS.contains(&name));
         let f = match f {
             // Normalisation drops the operations of an ignored function.
@@ -188,7 +189,7 @@ impl<'a> Steps<'a> {
         Ok(())
     }
 
-    /// Stores the fields that a [`Step`] does not hold.
+    /// Stores the fields that a [`RecordEvent`] does not hold.
     fn keep_extra_fields(&mut self, record: &Record, f: Option<&str>) {
         for (name, value) in &record.fields {
             let is_kept = match self.layout.role(name) {
@@ -205,13 +206,13 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// Whether a status or an error reports an absent key or a condition that did not hold.
+    /// Returns whether a status or error reports an absent key or a failed condition.
     fn is_answer(&self, word: &str) -> bool {
         self.given.term(word).or_else(|| Term::from_answer(word)).is_some()
     }
 
-    /// For a model program, an absent key and a condition that did not hold are definite outcomes.
-    /// It could not object to an operation of unknown outcome, which the search may leave out.
+    /// For a model program, turns an absent key or a failed condition into a definite outcome. The
+    /// program could not reject an indeterminate operation, since the search may omit it.
     fn definite_answer(&self, record: &Record, f: Option<&str>, stage: Stage) -> Option<Stage> {
         if !self.given.is_verbatim() || stage != Stage::Ended(EventType::Info) {
             return None;
@@ -227,11 +228,11 @@ impl<'a> Steps<'a> {
             answers.find_map(|it| self.given.term(&it).or_else(|| Term::from_answer(&it)))?;
         let is_read = term == Term::Absent && f.is_some_and(|f| SEE.contains(&f));
         let kind = if is_read { EventType::Ok } else { EventType::Fail };
-        // The recorder's own word outweighs the answer.
+        // An explicit `info` type in the file takes precedence over the response.
         word(Role::Type).filter(is_info).is_none().then_some(Stage::Ended(kind))
     }
 
-    /// Says what was left out.
+    /// Adds a note about lines that were skipped because they are not operations.
     pub(super) fn conclude(&mut self) {
         let Some((first, count)) = self.skipped else { return };
         self.findings.open(|open| open.skipped_line = Some(first));
@@ -255,7 +256,7 @@ impl<'a> Steps<'a> {
         Ok(self.functions.get(&name).map_or(name, str::to_owned))
     }
 
-    /// What a line says of its operation.
+    /// Determines a record's phase and outcome from its type, outcome and error fields.
     fn stage(&self, record: &Record) -> Result<Stage, ReadError> {
         let of = |role: Role| -> Result<Option<Stage>, ReadError> {
             let Some(value) = self.layout.get(record, role).filter(|value| *value != "null") else {
@@ -332,7 +333,8 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// When a whole operation ended; `Some(Never)` if it did not. Some recorders write -1.
+    /// Returns the completion time of a whole operation, or `Never` if it is missing or negative
+    /// (some recorders write -1).
     fn end(&self, record: &Record) -> Result<Option<Stamp>, ReadError> {
         let role = if self.layout.has(Role::End) { Role::End } else { Role::Time };
         if !self.layout.has(role) {
@@ -361,7 +363,7 @@ impl<'a> Steps<'a> {
         })
     }
 
-    /// What an operation was asked with, and what it saw.
+    /// Interns and returns the argument and the result of a record.
     fn asked_and_seen(
         &mut self,
         record: &Record,
@@ -380,7 +382,8 @@ impl<'a> Steps<'a> {
         let is_txn = f == Some("txn") || f.is_none();
         let (asked, seen) = match stage {
             Stage::Begun => (pair.as_deref().or(argument).or(value), None),
-            // An answer in a field of its own is not the value that a write wrote. `false` refuses.
+            // A write's result field is not the written value; `false` there means that it was
+            // refused.
             _ if f == Some("write") => {
                 (argument.or(value), if self.are_whole { result } else { value })
             }
@@ -397,7 +400,7 @@ impl<'a> Steps<'a> {
                     reports_absence(name, value) || self.given.term(name) == Some(Term::Found)
                 })
         };
-        // A model of the user's finds the values among the fields, whatever they are called.
+        // A user-supplied model finds the values among the extra fields, so none is required here.
         let is_verbatim = self.given.is_verbatim();
         let seen = seen.or_else(|| {
             let needs_none = is_verbatim || self.empty_is_null || is_absent();

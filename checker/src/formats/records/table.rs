@@ -1,4 +1,5 @@
-//! Tables: columns between commas, tabs, semicolons, bars or spaces, under a line of names.
+//! Parses tables whose columns are separated by commas, tabs, semicolons, bars or spaces, with an
+//! optional header line.
 
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -8,25 +9,25 @@ use super::roles::Role;
 use super::words::Meaning;
 use crate::formats::text::whole;
 
-/// How a table is written.
+/// The separator and the columns of a table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::formats) struct Table {
     separator: char,
-    /// The names of its columns; their numbers where the table has none.
+    /// Column names, or column numbers if the table has no header.
     pub(super) names: Vec<String>,
-    /// The line of the names; 0 if there is none.
+    /// Number of the last line before the data rows; 0 if there is none.
     header: u64,
 }
 
-/// Fewest columns of a history.
+/// Minimum number of columns in a history table.
 const COLUMNS_MIN: usize = 3;
 
-/// How many lines may stand above a table.
+/// Number of leading lines that are searched for the header.
 const TITLES_MAX: usize = 20;
 
 impl Table {
-    /// The table that a file begins with. Without names of a history it is one only if the user
-    /// gives them, or if a column says what operations do.
+    /// Detects a table at the start of a file. Without recognised column names, it is accepted only
+    /// if the user gave a mapping or a column holds function names.
     pub(super) fn of(head: &str, is_named: bool) -> Option<Table> {
         ['\t', ',', ';', '|', ' '].into_iter().find_map(|separator| {
             let rows = (1_u64..).zip(head.lines()).filter(|(_, line)| !is_left_out(line));
@@ -38,7 +39,7 @@ impl Table {
             let has_rows = |two: &[(u64, Vec<String>)]| {
                 two[0].1.len() >= COLUMNS_MIN && two[0].1.len() == two[1].1.len()
             };
-            // Titles may stand above the names, with as many separators.
+            // Title lines above the header may have the same number of separators.
             if let Some(two) = rows.windows(2).find(|two| has_rows(two) && known(&two[0].1) >= 2) {
                 let (line, names) = two[0].clone();
                 return Some(Table { separator, names, header: line });
@@ -57,10 +58,10 @@ impl Table {
         })
     }
 
-    /// The row of a line; `None` if it is a title, the header, a rule or blank.
+    /// Parses a line into a record; `None` for a title, header, rule or blank line.
     ///
     /// # Errors
-    /// If it has more or fewer cells than there are columns.
+    /// Fails if the number of cells differs from the number of columns.
     pub(super) fn row(&self, text: &str, line: u64) -> Result<Option<Record>, String> {
         if line <= self.header || is_left_out(text) {
             return Ok(None);
@@ -76,30 +77,30 @@ impl Table {
                 self.names.len()
             ));
         }
-        // An empty cell says nothing, and neither does a column without a name.
+        // Skip empty cells and unnamed columns.
         let fields = self.names.iter().zip(&cells).filter(|(name, _)| !name.is_empty());
         let fields = fields.filter_map(|(name, cell)| Some((name.clone(), json_of(cell)?)));
         Ok(Some(Record { line, fields: fields.collect() }))
     }
 }
 
-/// Whether a cell is the name of a function alone.
+/// Returns whether a cell is an unambiguous function name.
 fn is_function(cell: &str) -> bool {
     matches!(Meaning::of(cell), Meaning::Is(_))
 }
 
-/// Whether all rows are of one length, and a column of them says what operations do.
+/// Returns whether all rows have the same length and some column holds only function names.
 fn has_functions(rows: &[(u64, Vec<String>)]) -> bool {
-    // The first one may be a header.
+    // The first row may be a header.
     let rows = || rows.iter().skip(1).map(|(_, cells)| cells);
     let length = rows().next().map_or(0, Vec::len);
-    // EDN behind something else is not a table.
+    // Lines with a prefix followed by EDN are not a table.
     let is_form = |cell: &String| cell.contains('{') || cell.starts_with(':');
     rows().all(|cells| cells.len() == length && !cells.iter().any(is_form))
         && (0..length).any(|column| rows().all(|cells| is_function(&cells[column])))
 }
 
-/// Blank lines, comments and the rules between rows.
+/// Returns whether a line is blank, a comment, a code fence or a horizontal rule.
 fn is_left_out(line: &str) -> bool {
     let line = line.trim();
     line.is_empty()
@@ -108,7 +109,7 @@ fn is_left_out(line: &str) -> bool {
         || line.chars().all(|c| "-+|=: ".contains(c))
 }
 
-/// The cells of a row. A cell in quotes may hold the separator, and two quotes for one.
+/// Splits a row into cells. A quoted cell may contain the separator, and `""` for a quote.
 fn cells(row: &str, separator: char) -> Vec<String> {
     if separator == ' ' {
         return row.split_whitespace().map(str::to_owned).collect();
@@ -138,8 +139,8 @@ fn cells(row: &str, separator: char) -> Vec<String> {
     cells.into_iter().map(|cell| cell.trim().to_owned()).collect()
 }
 
-/// A cell as JSON: all cells are text, and what looks like a number is one. `None` if it is empty,
-/// or holds what spreadsheets write where there is nothing.
+/// Converts a cell to JSON text, keeping numbers, arrays and objects and quoting anything else.
+/// Returns `None` for an empty cell or a spreadsheet placeholder such as `#N/A`.
 pub(super) fn json_of(cell: &str) -> Option<String> {
     match cell {
         "" | "NaN" | "nan" | "n/a" | "N/A" | "NA" | "#N/A" => return None,

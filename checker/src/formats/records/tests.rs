@@ -1,4 +1,5 @@
-//! Files of other recorders: what is read, what is asked, and what must not be taken for it.
+//! Tests the import of files from other recorders: which are read, which need a `--fields` option,
+//! and which are rejected.
 
 use crate::formats::{Chunking, Format, Import, ReadOptions, read, understand};
 
@@ -7,7 +8,7 @@ fn with(text: &str, fields: &str) -> Result<Import, String> {
     read(text.as_bytes(), &options).map_err(|error| error.to_string())
 }
 
-/// Each operation: `process f key argument observed outcome begin-end`.
+/// Formats each operation as `process f key argument observed outcome invoked-returned`.
 fn told(import: &Import) -> Vec<String> {
     let history = &import.history;
     let value = |value| history.value(value).into_owned();
@@ -131,7 +132,7 @@ fn operations_of_one_client_are_told_apart_by_their_number() {
     let text =
         [line(1, 1, "invoke"), line(2, 2, "invoke"), line(1, 3, "ok"), line(2, 4, "ok")].concat();
     assert_eq!(operations(&text), ["7 write - 1 1 Ok 1-3", "7 write - 2 2 Ok 2-4"]);
-    // Without it nobody can tell.
+    // Without the ID field, the pairing is ambiguous.
     let error = refused(&text.replace("op_id", "run").replace("\"ok\"", "\"OK\""));
     assert!(error.contains("--fields id=…"), "{error}");
 }
@@ -204,7 +205,7 @@ fn lines_of_other_tools_are_named() {
 
 #[test]
 fn a_file_of_ours_is_left_to_its_own_reader() {
-    // What is broken in it is said as ever.
+    // Errors in a native file come from the native reader.
     assert!(refused(&NATIVE.replace("\"time\":30,", "")).contains("missing field `time`"));
     assert_eq!(with(NATIVE, "").unwrap().notes, [""; 0]);
     let extra = with(&NATIVE.replace("}\n", ",\"latency\":7}\n"), "").unwrap();
@@ -244,7 +245,7 @@ fn lines_that_were_written_at_the_end_leave_the_order_to_the_times() {
             .len()
     };
     assert_eq!(readings([[1, 5], [20, 30], [10, 90]]), 0);
-    // Clocks that differ end in any order: then the lines may be right.
+    // Completion times out of order suggest clock skew, so the line order may be the true one.
     assert_eq!(readings([[1, 5], [20, 30], [10, 25]]), 1);
 }
 
@@ -291,7 +292,7 @@ fn a_field_that_joins_begins_and_ends_may_be_the_process() {
     let asked = refused(&named);
     assert!(asked.contains("type `--fields process=who`"), "{asked}");
     assert_eq!(told(&with(&named, "process=who").unwrap()), operations(NATIVE));
-    // One that says something else at each end joins nothing.
+    // A field that differs between an invocation and its completion does not pair them.
     let mixed = named.replacen("\"who\":1", "\"who\":3", 1);
     assert!(!with(&mixed, "").is_err_and(|error| error.contains("process=who")));
 }

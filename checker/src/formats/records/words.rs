@@ -1,20 +1,20 @@
-//! What the words for types and functions mean that other recorders write.
+//! Lists the synonyms that other recorders use for event types and functions.
 
 use super::roles::plain;
 use crate::history::event::EventType;
 use crate::history::vocabulary::Term;
 
-/// What a line says of its operation.
+/// Whether a record invokes or completes its operation, and with which outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
     Begun,
-    /// It returned; other fields say how.
+    /// A completion whose outcome is given by other fields.
     Returned,
     Ended(EventType),
 }
 
-/// Words for the begin and the end of an operation, without capitals, `_` and the like. An error
-/// does not say whether the operation took effect, so it is an unknown outcome.
+/// Synonyms for each phase, in lower case and without separators. An error does not say whether the
+/// operation took effect, so it is an unknown outcome.
 const STAGES: [(Stage, &[&str]); 5] = [
     (
         Stage::Begun,
@@ -80,18 +80,18 @@ const STAGES: [(Stage, &[&str]); 5] = [
     ),
 ];
 
-/// Whether a word may also mean that nothing happened, or that something did.
+/// Returns whether a status could mean either a definite failure or an unknown outcome.
 pub(super) fn is_vague(word: &str) -> bool {
     matches!(plain(word).as_str(), "error" | "false")
         || class_of_http(word) == Some(4) && Term::from_answer(word).is_none()
 }
 
-/// Whether the content of an error field says that there was no error.
+/// Returns whether the value of an error field means that there was no error.
 pub(super) fn is_no_error(word: &str) -> bool {
     matches!(plain(word).as_str(), "" | "null" | "false" | "nil" | "none" | "ok" | "success" | "0")
 }
 
-/// The first digit of a status of HTTP that ends a request: 2, 4 or 5.
+/// Returns the class (2, 4 or 5) of an HTTP success or error status.
 fn class_of_http(word: &str) -> Option<u8> {
     match word.as_bytes() {
         [class @ (b'2' | b'4' | b'5'), b'0'..=b'5', b'0'..=b'9'] => Some(class - b'0'),
@@ -100,13 +100,13 @@ fn class_of_http(word: &str) -> Option<u8> {
 }
 
 impl Stage {
-    /// What a type means.
+    /// Parses an event type, a synonym of one, or an HTTP status.
     pub(super) fn of(word: &str) -> Option<Stage> {
         if let Some(class) = class_of_http(word) {
             let kind = if class == 2 { EventType::Ok } else { EventType::Info };
             return Some(Stage::Ended(kind));
         }
-        // Normalisation knows for which operations these are answers.
+        // Normalisation decides later for which operations such a response is definite.
         if Term::from_answer(word).is_some() {
             return Some(Stage::Ended(EventType::Info));
         }
@@ -114,7 +114,7 @@ impl Stage {
         STAGES.iter().find(|(_, words)| words.contains(&plain.as_str())).map(|(stage, _)| *stage)
     }
 
-    /// The type that a user names so.
+    /// Parses one of the four event type names that `--fields` accepts.
     pub(super) fn typed(word: &str) -> Option<Stage> {
         Some(match word {
             "invoke" => Stage::Begun,
@@ -126,7 +126,7 @@ impl Stage {
     }
 }
 
-/// The functions of Squall's models, and those that it understands beside them.
+/// All function names that Squall's models or its normalisation understand.
 pub(super) const FUNCTIONS: [&str; 30] = [
     "read",
     "write",
@@ -160,11 +160,11 @@ pub(super) const FUNCTIONS: [&str; 30] = [
     "upsert",
 ];
 
-/// Functions whose answer is what they are for.
+/// Functions that are invoked for their result.
 pub(super) const SEE: [&str; 8] =
     ["read", "get", "dequeue", "drain", "generate", "poll", "contains", "txn"];
 
-/// Other names of one function alone.
+/// Unambiguous synonyms of each function.
 const SAME: [(&str, &[&str]); 13] = [
     ("read", &["r", "rd", "load", "readvalue", "readregister"]),
     ("write", &["w", "wr", "set", "store", "writevalue", "writeregister"]),
@@ -184,7 +184,8 @@ const SAME: [(&str, &[&str]); 13] = [
     ("transfer", &["transfermoney"]),
 ];
 
-/// A name that may mean several things: for each the object, and what a user types.
+/// A function name whose meaning depends on the data type, with a `(data type, function)` pair for
+/// each meaning.
 pub(super) struct Vague {
     pub(super) name: &'static str,
     pub(super) meanings: &'static [(&'static str, &'static str)],
@@ -209,13 +210,12 @@ const VAGUE: [Vague; 16] = [
     Vague { name: "subtract", meanings: &[("a counter", "dec"), ("a set", "remove")] },
 ];
 
-/// What a function's name means.
+/// The result of looking up a function name.
 pub(super) enum Meaning {
-    /// This function.
+    /// The name denotes exactly this function.
     Is(&'static str),
-    /// One of several.
+    /// The meaning depends on the data type.
     Vague(&'static Vague),
-    /// Nothing that Squall knows.
     Unknown,
 }
 

@@ -1,6 +1,6 @@
-//! JSON in every arrangement in which people save it: arrays, printed over many lines, behind
-//! prefixes, with comments, with fractions for integers, without times. Each is the same history as
-//! its plain lines, and each has a case in which nothing may be guessed.
+//! Tests the layouts in which JSON histories are saved: arrays, pretty-printed objects, log
+//! prefixes, comments, floats for integers, and missing times. Each layout must give the same
+//! history as plain JSON lines, and ambiguous variants must be rejected.
 
 use super::{import, refused, told};
 use crate::formats::{Chunking, Format, ReadOptions, read};
@@ -17,7 +17,7 @@ const ROWS: [&str; 2] = [
     r#"{"proc":1,"f":"read","key":"k","arg":null,"res":7,"inv":3000,"ret":4000}"#,
 ];
 
-/// The lines on which operations begin and end.
+/// Returns the line numbers of each operation's invocation and completion.
 fn places(text: &str) -> Vec<(u64, u64)> {
     let operations = import(text).history.operations;
     operations
@@ -26,7 +26,7 @@ fn places(text: &str) -> Vec<(u64, u64)> {
         .collect()
 }
 
-/// As `jq .` prints it.
+/// Pretty-prints a JSON line as `jq .` does.
 fn printed(line: &str) -> String {
     let value: serde_json::Value = serde_json::from_str(line).unwrap();
     serde_json::to_string_pretty(&value).unwrap()
@@ -109,7 +109,7 @@ fn lines_keep_their_numbers() {
     assert_eq!(places(&format!("# one\n\n{}", LINES.join("\n\n"))), [(3, 5), (7, 9)]);
     assert_eq!(places(&pretty.join("\n")), [(1, 10), (19, 28)]);
     assert_eq!(places(&format!("[\n{}\n]", pretty.join(",\n"))), [(2, 11), (20, 29)]);
-    // Several on one line have numbers of their own, and it is said.
+    // Objects that share a line are numbered separately, and a note says so.
     assert_eq!(places(&format!("[{}]", LINES.join(","))), [(1, 2), (3, 4)]);
     let notes = import(&format!("[{}]", LINES.join(","))).notes;
     assert_eq!(
@@ -143,7 +143,7 @@ fn what_stands_before_objects_is_left_out_and_said() {
 fn a_piece_of_an_object_is_not_passed_over() {
     let (first, second) = LINES[1].split_at(30);
     for text in [
-        // A line without a prefix is no line of a log.
+        // A line without a prefix cannot be skipped as a log line.
         format!("{}\nstarted\n{}\n", LINES[0], LINES[1]),
         // Torn lines.
         format!("{}\n{second}\n{}\n", LINES[0], LINES[2]),
@@ -151,7 +151,7 @@ fn a_piece_of_an_object_is_not_passed_over() {
         format!("x: {}\nx: {second}\nx: {}\n", LINES[0], LINES[2]),
         format!("x: {}\nx: {first}\nx: {}\n", LINES[0], LINES[2]),
         format!("{}\n{first}{}\n{}\n", LINES[0], LINES[2], LINES[3]),
-        // Something behind an object.
+        // Trailing data after an object.
         format!("{} 5\n{}\n", LINES[0], LINES[1]),
         format!("[{}] {{\n", LINES[0]) + &LINES[1..].join("\n"),
     ] {
@@ -165,12 +165,12 @@ fn fractions_that_are_whole_are_integers() {
     let text =
         LINES.join("\n").replace("000,", "000.0,").replace(":6", ":6.0").replace(":7", ":7e0");
     assert_eq!(told(&import(&text)), told(&import(&LINES.join("\n"))));
-    // They may begin anywhere.
+    // The first float may appear late in the file.
     let late = LINES.join("\n").replace(":7", ":7.0");
     assert_eq!(told(&import(&late)), told(&import(&LINES.join("\n"))));
     let text = LINES.join("\n").replace("3000,", "3000.5,");
     assert_eq!(told(&import(&text)), told(&import(&LINES.join("\n"))));
-    // Texts are no numbers.
+    // Strings are not converted to numbers.
     let text = LINES.join("\n").replace(":6}", ":\"6.0\"}");
     assert_eq!(told(&import(&text))[0], r#"0 write a {b "6.0" "6.0" Ok"#);
 }
@@ -201,7 +201,7 @@ fn without_times_the_order_is_that_of_the_indices_or_lines() {
     );
     let mixed = format!("{}\n{}\n", lines[0], LINES[1]);
     assert!(refused(&mixed).starts_with("line 2: "), "{}", refused(&mixed));
-    // Where the first has a time, one that has none is broken.
+    // If the first line has a time, a later line without one is invalid.
     let mixed = format!("{}\n{}\n", LINES[0], lines[1]);
     assert!(refused(&mixed).contains("missing field `time`"), "{}", refused(&mixed));
 }
@@ -244,7 +244,7 @@ fn a_recording_of_ours_is_read_as_it_is() {
     assert_eq!(import.notes, [""; 0]);
 }
 
-/// A source that hands over so many bytes at a time.
+/// A reader that returns at most the given number of bytes per call.
 struct Slow<'a>(&'a [u8], usize);
 
 impl std::io::Read for Slow<'_> {
@@ -258,7 +258,7 @@ impl std::io::Read for Slow<'_> {
 
 #[test]
 fn it_does_not_matter_how_many_bytes_come_at_a_time() {
-    // Long enough for several reads; spelled so that some lines are plain and some are not.
+    // The input spans several reads, and only some of its lines need normalisation.
     let line = |n: usize| {
         let value = if n.is_multiple_of(7) { format!("{n}.0") } else { n.to_string() };
         format!(

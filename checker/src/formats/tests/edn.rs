@@ -1,5 +1,5 @@
-//! Jepsen's EDN: every token, every shape of a file, tuples, initial values, and what is refused
-//! where.
+//! Tests the reader of Jepsen's EDN: tokens, file layouts, `[key value]` tuples, initial values and
+//! error positions.
 
 use insta::assert_snapshot;
 
@@ -12,17 +12,16 @@ use crate::history::operation::Outcome;
 use crate::linearizability::check;
 use crate::verdict::Verdict;
 
-/// The JSON of the only form of a text.
+/// Converts the single EDN form in `text` to JSON.
 fn json(text: &str) -> String {
     json_of(&reread(text).unwrap_or_else(|| panic!("{text}")))
 }
 
-/// Reads with options.
 fn with(text: &str, options: &ReadOptions) -> Vec<String> {
     told(&read(text.as_bytes(), options).unwrap_or_else(|error| panic!("{error}")))
 }
 
-/// Samples of other tools are often written by hand.
+/// Example histories of other tools are often hand-written and omit `:process`.
 #[test]
 fn operations_without_a_process_are_paired_by_their_function() {
     let text = "{:type :invoke :f :read :value nil}\n{:type :invoke :f :write :value 1}\n\
@@ -30,7 +29,7 @@ fn operations_without_a_process_are_paired_by_their_function() {
     let history = read(text.as_bytes(), &ReadOptions::default()).unwrap().history;
     assert_eq!(history.operations.len(), 2);
     assert!(history.operations.iter().all(|operation| operation.outcome == Outcome::Ok));
-    // Nobody can tell which of the two ended.
+    // With two pending reads, the completion is ambiguous.
     let twice = "{:type :invoke :f :read :value nil}\n{:type :invoke :f :read :value nil}\n\
                  {:type :ok :f :read :value 1}";
     assert!(read(twice.as_bytes(), &ReadOptions::default()).is_err());
@@ -318,8 +317,8 @@ fn what_is_no_history_is_refused_with_line_column_and_operation() {
 
 #[test]
 fn a_compare_and_set_that_fails_without_a_word_may_not_have_compared() {
-    // As RethinkDB's clients wrote down a lost connection in one of Knossos' histories; Knossos
-    // strips failures.
+    // RethinkDB's clients recorded a lost connection this way in one of Knossos' histories; Knossos
+    // drops failed operations.
     let after = |error: &str| {
         let text = format!(
             "{{:process 0 :type :invoke :f :write :value 1}} {{:process 0 :type :ok :f :write :value 1}}

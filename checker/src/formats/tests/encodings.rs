@@ -1,4 +1,5 @@
-//! Files as editors, shells and compressors leave them: gzip, byte order marks, UTF-16.
+//! Tests input encodings that editors, shells and compressors produce: gzip, byte order marks and
+//! UTF-16.
 
 use std::io::Write;
 
@@ -76,7 +77,7 @@ fn a_gzip_file_may_have_several_members() {
 
 #[test]
 fn a_long_text_in_utf16_keeps_every_character() {
-    // Pairs of surrogates end at every place of a buffer.
+    // The shift makes surrogate pairs straddle buffer boundaries.
     let line = LINES.lines().next().unwrap();
     for shift in 0..2 {
         let value = format!("{}{}", "a".repeat(shift), "😀".repeat(100_000));
@@ -102,7 +103,7 @@ fn a_gzip_file_that_is_cut_is_read_as_far_as_it_goes() {
     let count = import.history.operations.len();
     assert!((100..2_000).contains(&count), "{count}");
     assert_eq!(import.notes, ["the gzip file is truncated"]);
-    // A damaged one is not a cut one.
+    // A corrupt file is an error, unlike a truncated one.
     let mut damaged = packed.clone();
     let end = damaged.len();
     damaged[end - 6] ^= 1;

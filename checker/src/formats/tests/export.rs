@@ -1,5 +1,5 @@
-//! What is exported, and that it comes back: whatever stands in a history, reading the export gives
-//! the same operations in the same order.
+//! Tests the EDN export. For any history, reading the export must give the same operations in the
+//! same order.
 
 use insta::assert_snapshot;
 use rand::{RngExt, SeedableRng};
@@ -63,7 +63,7 @@ fn what_stands_for_an_absent_value_is_read_back_as_absent() {
     assert_eq!(told(&back)[1], "1 read k3 null null Ok");
 }
 
-/// A name or text with everything that could break a line, a string or a keyword.
+/// Generates a short string from characters that could break a line, a string or a keyword.
 fn text(chance: &mut ChaCha8Rng) -> String {
     const PIECES: [&str; 14] =
         ["k", "17", "\"", "\\", "\n", ":", "[1,2]", "{", " ", "é", "\u{1b}", "/", "-", ";"];
@@ -89,7 +89,7 @@ fn value(chance: &mut ChaCha8Rng, depth: usize) -> serde_json::Value {
     }
 }
 
-/// The lines of a random history in our own format.
+/// Generates a random history by writing and reading the native format.
 fn history(chance: &mut ChaCha8Rng) -> History {
     use serde_json::json;
     let keyed = chance.random_bool(0.5);
@@ -163,7 +163,7 @@ fn what_is_exported_comes_back() {
     }
 }
 
-/// A form of any kind.
+/// Generates a random EDN form of any kind.
 fn form(chance: &mut ChaCha8Rng, depth: usize) -> Form {
     let names = ["a", "ns/b", "k-1", "a.b$c", "+", "x?"];
     let name = names[chance.random_range(0..names.len())].to_owned();

@@ -1,5 +1,5 @@
-//! The fuzz target of the readers as a plain function: whatever the bytes, they answer, and what
-//! they accept can be exported.
+//! Runs the readers' fuzz target as an ordinary test. On any input the readers must terminate
+//! without a panic, and any history that they accept must be exportable.
 
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -8,8 +8,8 @@ use crate::formats::export::{ExportOptions, write_edn};
 use crate::formats::{Chunking, EdnValue, Format, Independent, ReadOptions, read};
 use crate::history::testing::rounds;
 
-/// Reads `bytes` as every format and as what they look like. It must neither panic nor hang, and an
-/// error is about a line that exists. Returns the number of events of each reading that succeeded.
+/// Reads `bytes` as every format and with format detection. Asserts that each error names an
+/// existing line, and returns the format and event count of each successful read.
 fn whatever_the_bytes(bytes: &[u8]) -> Vec<(Option<Format>, usize)> {
     let mut accepted = Vec::new();
     let lines = bytes.iter().filter(|byte| matches!(byte, b'\n' | b'\r')).count() as u64 + 1;
@@ -25,7 +25,7 @@ fn whatever_the_bytes(bytes: &[u8]) -> Vec<(Option<Format>, usize)> {
             };
             match read(bytes, &options) {
                 Ok(import) => {
-                    // No reader may make much out of little.
+                    // No reader may produce more events than there are input bytes.
                     let n_events = import.history.operations.len() + import.history.marks.len();
                     assert!(n_events <= bytes.len());
                     accepted.push((format, n_events));

@@ -1,5 +1,4 @@
-//! The tests of the formats: what each reader makes of a file, what it refuses, and that exports
-//! come back.
+//! Tests the history formats: what each reader accepts and rejects, and that exports round-trip.
 
 mod arrangements;
 mod edn;
@@ -11,17 +10,17 @@ mod other;
 
 use super::{Import, ReadOptions, read};
 
-/// Reads a file of a format that is guessed.
+/// Reads `text`, detecting its format.
 fn import(text: &str) -> Import {
     read(text.as_bytes(), &ReadOptions::default()).unwrap_or_else(|error| panic!("{error}\n{text}"))
 }
 
-/// The error of a file.
+/// Returns the error message for an invalid file.
 fn refused(text: &str) -> String {
     read(text.as_bytes(), &ReadOptions::default()).expect_err("the file is broken").to_string()
 }
 
-/// Each operation on a line: `process f key argument observed outcome`.
+/// Formats each operation as `process f key argument observed outcome`.
 fn told(import: &Import) -> Vec<String> {
     let history = &import.history;
     let value = |value| history.value(value).into_owned();

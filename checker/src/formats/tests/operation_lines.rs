@@ -1,5 +1,5 @@
-//! One operation per line: what its lines mean, in the usual spelling and in others, and what is
-//! refused.
+//! Tests the format with one operation per line: its semantics, alternative JSON formatting and
+//! errors.
 
 use std::io::{self, Read};
 
@@ -70,7 +70,7 @@ fn values_need_not_be_small_integers() {
 
 #[test]
 fn a_file_is_the_same_in_any_chunks() {
-    /// A source that hands out one to seven bytes at a time.
+    /// A reader that returns one to seven bytes per call.
     struct Drops<'a>(&'a [u8], usize);
     impl Read for Drops<'_> {
         fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
@@ -119,7 +119,7 @@ fn a_process_does_one_thing_at_a_time() {
     let retired = row(1 << 40, 10, "null") + &row(1 << 40, 19, "30");
     assert_snapshot!(refused(&retired), @"line 2: process 1099511627776 invokes `read` after its previous operation ended in \
          `info` on line 1; after `info`, a client must continue under a new process number");
-    // Lines that are not ordered by their begin are judged at the end.
+    // Lines that are not sorted by invocation time are validated after the whole file is read.
     let unordered = row(1, 100, "200") + &row(5, 10, "20") + &row(5, 19, "30");
     assert_snapshot!(refused(&unordered), @"line 3: process 5 invokes `read` while its operation from line 2 is still pending; a \
          process can run only one operation at a time");

@@ -1,4 +1,4 @@
-//! Porcupine's test data: log lines of Jepsen's etcd tests, and key-value operations.
+//! Tests the formats of Porcupine's test data: Jepsen log lines and key-value operations.
 
 use insta::assert_snapshot;
 
@@ -90,7 +90,7 @@ fn everything_that_jepsen_writes_today_is_the_same_history() {
             .iter()
             .map(|operation| import.history.error_kind(operation))
             .collect();
-        // A failure with an error of its own is no comparison that was refused.
+        // A `cas` that fails with its own error is not a mismatch.
         assert_eq!(kinds[1], Some("connection-refused"), "{text}");
     }
 }
@@ -105,7 +105,7 @@ fn the_last_line_of_a_log_may_be_cut() {
         assert_eq!(told(&import)[3], format!("3 read 9 null {observed}"), "{}", &whole[..end]);
         assert_eq!(import.history.cut_line.is_some(), end < whole.len());
     }
-    // An integer has no end of its own: 1 may be the begin of 12, if that was written.
+    // An integer has no terminator: a final 1 may be a truncated 12 if 12 was written.
     let last = |written: u64| {
         let text = format!(
             "0 :invoke :write {written}\n0 :ok :write {written}\n1 :invoke :read nil\n1 :ok :read 1"
@@ -116,7 +116,7 @@ fn the_last_line_of_a_log_may_be_cut() {
         (last(12).as_str(), last(2).as_str()),
         ("1 read - null - Unknown", "1 read - null 1 Ok")
     );
-    // In the middle of a file nothing is cut.
+    // An incomplete line in the middle of a file is an error.
     let broken = TODAY.replace("1\t:invoke\t:cas\t[9 [1 2]]", "1\t:inv");
     assert!(refused(&broken).starts_with("line 4"), "{}", refused(&broken));
 }

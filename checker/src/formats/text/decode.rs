@@ -1,4 +1,4 @@
-//! Bytes as UTF-8: unpacked, out of UTF-16, without a byte order mark.
+//! Decodes a file to plain UTF-8: decompresses gzip, converts UTF-16 and strips a byte order mark.
 
 use std::io::{self, BufReader, ErrorKind, Read};
 use std::sync::Arc;
@@ -12,31 +12,30 @@ use crate::history::binary::MAGIC;
 const GZIP: &[u8] = &[0x1f, 0x8b];
 const UTF8_MARK: &[u8] = &[0xef, 0xbb, 0xbf];
 
-/// Deepest packing that is undone: a gzip file of UTF-16 takes two steps, a gzip file that was
-/// packed again three.
+/// Maximum number of encoding layers to remove. Gzipped UTF-16 has two, and three if gzipped again.
 const STEPS_MAX: usize = 4;
 
-/// Bytes taken at once of what is packed or encoded.
+/// Buffer size for compressed or UTF-16 input.
 const READ_BYTES: usize = 64 << 10;
 
-/// A gzip file may unpack to this many bytes, and [`EXPANSION_MAX`] more for each of its own.
+/// A gzip file may decompress to this many bytes, plus [`EXPANSION_MAX`] per compressed byte.
 const UNPACKED_BYTES_FREE: u64 = 64 << 20;
 
-/// Histories shrink to between a tenth and a hundredth. Endless blank lines or comments
-/// shrink further, and a small file of them would keep any reader busy for minutes.
+/// Maximum decompression ratio. Histories compress by a factor of 10 to 100. Blank lines or
+/// comments compress further, and a small file of them would keep a reader busy for minutes.
 const EXPANSION_MAX: u64 = 200;
 
-/// The same for a gzip stream inside another, which hardly shrinks again unless it is a long series
-/// of empty archives. Each of these is slow to open.
+/// Base allowance for a gzip stream inside another. Such a stream hardly compresses again unless it
+/// is a long series of empty archives, each of which is slow to open.
 const INNER_BYTES_FREE: u64 = 1 << 20;
 const INNER_EXPANSION_MAX: u64 = 20;
 
-/// Most white space in a row in a gzip file. Empty lines are the slowest bytes to read.
+/// Maximum run of white space in a gzip file. Empty lines are the slowest input to read.
 const BLANK_BYTES_MAX: usize = 4 << 20;
 
-/// The same text in UTF-8.
+/// Wraps the source in the decoders that are needed to yield plain UTF-8.
 pub(super) fn decoded<'a>(mut text: Text<'a>, findings: &Findings) -> io::Result<Text<'a>> {
-    // Of the outermost gzip stream, so that packing twice does not multiply the limit.
+    // Counts only the outermost gzip stream, so that compressing twice does not multiply the limit.
     let mut packed_bytes: Option<Arc<AtomicU64>> = None;
     for _ in 0..STEPS_MAX {
         let head = &text.head;
@@ -78,7 +77,7 @@ pub(super) fn decoded<'a>(mut text: Text<'a>, findings: &Findings) -> io::Result
     Ok(text)
 }
 
-/// A text whose lines end in a carriage return alone, as old programs for the Mac write them.
+/// A reader that converts classic Mac OS line endings (a lone carriage return) to newlines.
 struct ReturnsOnly<S>(S);
 
 impl<S: Read> Read for ReturnsOnly<S> {
@@ -96,11 +95,11 @@ fn expands_too_much(factor: u64) -> io::Error {
     ))
 }
 
-/// The packed bytes of a gzip stream, counted.
+/// A reader that counts the compressed bytes of a gzip stream.
 struct Counted<S> {
     source: S,
     count: Arc<AtomicU64>,
-    /// Those of the outermost stream, if this one is inside it.
+    /// Byte count of the outermost gzip stream, if this stream is nested in it.
     outer: Option<Arc<AtomicU64>>,
 }
 
@@ -116,12 +115,12 @@ impl<S: Read> Read for Counted<S> {
     }
 }
 
-/// A gzip file's content. One that is cut has an end all the same, and the user is told.
+/// A gzip decoder with expansion limits. A truncated file ends normally, with a note for the user.
 struct Unpacked<S> {
     source: MultiGzDecoder<S>,
     packed_bytes: Arc<AtomicU64>,
     unpacked_bytes: u64,
-    /// Of the latest reads that had nothing but white space.
+    /// Total size of the latest consecutive reads that returned only white space.
     blank_bytes: usize,
     findings: Findings,
     ended: bool,
@@ -144,7 +143,7 @@ impl<S: io::BufRead> Read for Unpacked<S> {
                 Err(io::Error::new(error.kind(), format!("the gzip file is corrupt: {error}")))
             }
             Ok(count) => {
-                // UTF-16 has a zero beside each blank.
+                // In UTF-16, each white space byte comes with a zero byte.
                 let is_blank = |byte: &u8| byte.is_ascii_whitespace() || *byte == 0;
                 let is_blank = into[..count].iter().all(is_blank);
                 self.blank_bytes = if is_blank { self.blank_bytes + count } else { 0 };
@@ -166,19 +165,18 @@ impl<S: io::BufRead> Read for Unpacked<S> {
     }
 }
 
-/// Which byte of two comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Order {
     LowFirst,
     HighFirst,
 }
 
-/// The order of the bytes if this is UTF-16. Without a mark it is known by its ASCII: histories
-/// begin with brackets, quotes and digits.
+/// Returns the byte order if the file is UTF-16. Without a byte order mark, it is detected from
+/// leading ASCII characters, since histories start with brackets, quotes or digits.
 fn utf16_order(head: &[u8]) -> Option<Order> {
     let is_ascii = |byte: u8| matches!(byte, b'\t' | b'\n' | b'\r' | 0x20..=0x7e);
     match *head {
-        // A zero character is no begin of a text: this is UTF-32.
+        // No text starts with NUL, so this is the UTF-32 byte order mark.
         [0xff, 0xfe, 0, 0, ..] => None,
         [0xff, 0xfe, ..] => Some(Order::LowFirst),
         [0xfe, 0xff, ..] => Some(Order::HighFirst),
@@ -188,11 +186,11 @@ fn utf16_order(head: &[u8]) -> Option<Order> {
     }
 }
 
-/// UTF-16 as UTF-8. Half a character becomes the replacement character, as everywhere.
+/// A reader that converts UTF-16 to UTF-8. An unpaired surrogate becomes U+FFFD.
 struct Utf16<S> {
     source: S,
     order: Order,
-    /// What was read and is not decoded yet: an odd byte, or half of a pair of surrogates.
+    /// Input that is not decoded yet: an odd byte, or the first half of a surrogate pair.
     raw: Vec<u8>,
     text: Vec<u8>,
     given: usize,
@@ -213,7 +211,7 @@ impl<S: Read> Utf16<S> {
         }
     }
 
-    /// Decodes the next bytes; `false` if these were the last.
+    /// Decodes the next block of input. Returns `false` at end of file.
     fn fill(&mut self) -> io::Result<bool> {
         let wanted = (READ_BYTES - self.raw.len()) as u64;
         let is_end = self.source.by_ref().take(wanted).read_to_end(&mut self.raw)? == 0;
@@ -223,7 +221,7 @@ impl<S: Read> Utf16<S> {
             }
             _ => 0,
         };
-        // The file may be cut behind an odd byte, which is nothing by itself.
+        // A truncated file may end in an odd byte, which is dropped.
         let mut whole = self.raw.len() & !1;
         let is_first_half = |unit: u16| (0xd800..0xdc00).contains(&unit);
         if !is_end && whole >= 2 && is_first_half(unit(&self.raw[whole - 2..whole])) {

@@ -1,4 +1,4 @@
-//! What was found out about a file while it was read, for the user.
+//! Collects the notes, ambiguities and errors that arise while a file is read.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -7,33 +7,33 @@ use crate::history::error::ReadError;
 use crate::history::moments::Moments;
 use crate::history::{CutLine, History};
 
-/// Shared by everything that stands between a file and its reader. Complete when the reader is
-/// done.
+/// A handle to the diagnostics of one file, shared by its stream adapters and its reader. The
+/// contents are complete once the reader has finished.
 #[derive(Debug, Clone, Default)]
 pub(in crate::formats) struct Findings(Arc<Mutex<Found>>);
 
-/// What a file whose names are not ours leaves open.
+/// Missing or ambiguous information in a file from another tool.
 #[derive(Debug, Default)]
 pub(in crate::formats) struct Open {
-    /// Whether some operations have no begin of their own.
+    /// Whether some operations have no invocation time.
     pub(in crate::formats) lacks_begins: bool,
-    /// Whether no operation has an end of its own.
+    /// Whether no operation has a completion time.
     pub(in crate::formats) lacks_ends: bool,
-    /// The field that holds the times.
+    /// Name of the field that holds the timestamps.
     pub(in crate::formats) time_field: Option<String>,
-    /// A field that may name the objects, or a part of their names.
+    /// An unrecognised field that may be the key or part of it.
     pub(in crate::formats) possible_key: Option<PossibleKey>,
-    /// Whether the times are plain numbers whose unit nothing names.
+    /// Whether the timestamps are plain numbers of unknown unit.
     pub(in crate::formats) lacks_unit: bool,
-    /// Whether no field names the process.
+    /// Whether the file has no process field.
     pub(in crate::formats) lacks_processes: bool,
-    /// A status that may or may not mean that nothing happened.
+    /// A status that could mean either a definite failure or an unknown outcome.
     pub(in crate::formats) vague_status: Option<String>,
     /// The first line that was skipped because it is not an operation.
     pub(in crate::formats) skipped_line: Option<u64>,
     /// Whether the reader has translated the names of the functions.
     pub(in crate::formats) has_translated_functions: bool,
-    /// Operations that may have failed.
+    /// Operations that an unrecognised field marks as possibly failed.
     pub(in crate::formats) doubted: Vec<MayHaveFailed>,
 }
 
@@ -42,13 +42,13 @@ struct Found {
     notes: Vec<String>,
     cut_line: Option<CutLine>,
     refusal: Option<ReadError>,
-    /// Whether the times were made up: one microsecond from one event to the next.
+    /// Whether the times are synthetic, with one microsecond between consecutive events.
     without_times: bool,
     open: Open,
 }
 
 impl Findings {
-    /// Adds a line for the user, once.
+    /// Adds a note for the user, unless an identical one exists.
     pub(in crate::formats) fn note(&self, note: impl Into<String>) {
         let note = note.into();
         let mut found = self.found();
@@ -57,32 +57,31 @@ impl Findings {
         }
     }
 
-    /// The file ends within this line, which was left out.
+    /// Records that the last line is truncated and was dropped.
     pub(in crate::formats) fn cut(&self, line: CutLine) {
         self.found().cut_line = Some(line);
     }
 
-    /// The file has no times of its own.
+    /// Records that the file has no timestamps.
     pub(in crate::formats) fn without_times(&self) {
         self.found().without_times = true;
     }
 
-    /// What the names in the file leave open.
     pub(in crate::formats) fn open(&self, change: impl FnOnce(&mut Open)) {
         change(&mut self.found().open);
     }
 
-    /// The same, for who understands the history.
+    /// Removes and returns the recorded ambiguities, for use in interpreting the history.
     pub(in crate::formats) fn take_open(&self) -> Open {
         std::mem::take(&mut self.found().open)
     }
 
-    /// The file is refused, whatever its reader says.
+    /// Rejects the file with this error, whatever its reader returns. The first such error wins.
     pub(in crate::formats) fn refuse(&self, refusal: ReadError) {
         self.found().refusal.get_or_insert(refusal);
     }
 
-    /// What became of the file, with what its reader said.
+    /// Combines the reader's result with the diagnostics, and returns the history and its notes.
     pub(in crate::formats) fn conclude(
         &self,
         read: Result<History, ReadError>,

@@ -1,8 +1,8 @@
-//! EDN whose end is missing, as whole forms.
+//! Streams EDN and drops a last form that is truncated.
 //!
-//! Forms are handed on once they are whole. What is left at the end is given to the reader of EDN:
-//! if it asks for more, the file was cut there, and the fragment is left out and counted. Anything
-//! else is handed on as it is, for the reader to refuse.
+//! Forms are passed on once they are complete. The remainder at end of file is given to the EDN
+//! parser. If the parser runs out of input, the file was truncated, and the fragment is dropped and
+//! reported. Any other remainder is passed on unchanged, for the reader to reject.
 
 use std::io::{self, Read};
 
@@ -12,21 +12,20 @@ use crate::history::CutLine;
 use crate::history::read::LINE_BYTES_MAX;
 use crate::scanner::text_length;
 
-/// A source of EDN that ends where its last whole form ends.
+/// A reader of EDN that ends after the last complete form.
 pub(super) struct Forms<S> {
     source: S,
     findings: Findings,
     input: Vec<u8>,
-    /// How much of `input` was handed on, how much of it are whole forms, and how much was looked
-    /// at.
+    /// Offsets in `input`: bytes passed on, end of the last complete form, and bytes scanned.
     given: usize,
     whole: usize,
     seen: usize,
-    /// The line at `whole`.
+    /// Line number at offset `complete`.
     line: u64,
     ended: bool,
     depth: usize,
-    /// The bracket that closes all forms, if they stand in one vector or list.
+    /// The closing bracket of the vector or list that encloses all forms, if there is one.
     closer: Option<u8>,
     gave_up: bool,
 }
@@ -69,7 +68,7 @@ impl<S: Read> Forms<S> {
         Ok(())
     }
 
-    /// Looks for the ends of forms.
+    /// Scans the new input and advances `complete` to the end of the last complete form.
     fn look(&mut self) {
         let base = |closer: Option<u8>| usize::from(closer.is_some());
         let mut whole = self.whole;
@@ -119,7 +118,7 @@ impl<S: Read> Forms<S> {
         self.whole = whole;
     }
 
-    /// Judges what stands behind the last whole form of the file.
+    /// Handles the bytes after the last complete form of the file.
     fn end(&mut self) {
         let rest = &self.input[self.whole..];
         let mut reader = Reader::new(rest, 1);
@@ -127,8 +126,8 @@ impl<S: Read> Forms<S> {
             Ok(Item::End) if self.closer.is_some() => {
                 self.findings.note("the file is truncated: its closing bracket is missing")
             }
-            // It wanted more than there is. A form that holds a second operation lost its own end
-            // long before.
+            // The parser ran out of input, so the form is truncated. But a form that contains a
+            // second operation is malformed rather than truncated.
             Err(_)
                 if matches!(reader.peek(), Ok(None))
                     && memchr::memmem::find_iter(rest, b":type").count() < 2 =>
@@ -145,7 +144,7 @@ impl<S: Read> Forms<S> {
             }
         }
         if let Some(closer) = self.closer.take() {
-            // A comment may stand before it.
+            // The newline ends any comment that would otherwise hide the bracket.
             self.input.extend_from_slice(&[b'\n', closer]);
         }
         self.whole = self.input.len();
@@ -164,12 +163,12 @@ impl<S: Read> Read for Forms<S> {
     }
 }
 
-/// Whether a comment begins here that is none of EDN's: `# recorded on staging`.
+/// Returns whether `bytes` starts with a non-EDN comment, such as `# recorded on staging`.
 fn is_comment(bytes: &[u8]) -> bool {
     matches!(bytes, [b'#', b' ' | b'\t' | b'!', ..] | [b'/', b'/', ..] | [b'`', b'`', b'`', ..])
 }
 
-/// The length of such a comment, without its line end.
+/// Returns the length of a non-EDN comment without its newline; `None` if there is no complete one.
 fn comment_length(bytes: &[u8]) -> Option<usize> {
     is_comment(bytes).then(|| memchr::memchr(b'\n', bytes)).flatten()
 }

@@ -1,10 +1,8 @@
-//! What stands between a file and its reader: any file that people save, as the plain UTF-8 lines
-//! that the readers know.
+//! Stream adapters that turn any input file into the plain UTF-8 lines that the readers expect.
 //!
-//! [`decode`] unpacks gzip and turns UTF-16 into UTF-8, [`objects`] makes one object a line of any
-//! JSON, [`forms`] leaves out the last form of EDN if it was cut. All work while the reader reads,
-//! so that a file of any length takes a few buffers, and keep the numbers of the lines. What was
-//! done, and what is missing at the end, is known when the reader is done: see [`Findings`].
+//! [`decode`] decompresses gzip and converts UTF-16, [`objects`] reformats any JSON as one object
+//! per line, and [`forms`] drops a truncated last EDN form. All of them stream in a few buffers and
+//! preserve line numbers. [`ReadDiagnostics`] records what they changed or found missing.
 
 mod decode;
 mod findings;
@@ -21,20 +19,21 @@ pub(super) use self::numbered::without_numbers;
 use self::objects::Objects;
 pub(super) use self::objects::{has_prefix, whole};
 
-/// How much of a file is looked at before its format is known.
+/// Number of leading bytes that are buffered to detect the format.
 const HEAD_BYTES: usize = 64 << 10;
 
-/// A source of bytes of any kind.
+/// A boxed reader that can be sent to another thread.
 pub(super) type Source<'a> = Box<dyn Read + Send + 'a>;
 
-/// Bytes read at once: few of a short file, up to many of a long one.
+/// Range of read sizes. Reads start small for short files and grow for long ones.
 const READ_BYTES: std::ops::RangeInclusive<usize> = (8 << 10)..=(256 << 10);
 
-/// Reads more of a source behind what was read before, twice as much each time; `false` at its end.
+/// Appends more bytes from `source` to `input`, doubling the read size. Returns `false` at end of
+/// file.
 fn read_more(source: &mut impl Read, input: &mut Vec<u8>) -> io::Result<bool> {
     let begin = input.len();
-    // What is left of a long form would be moved and looked at again and again if little were read
-    // behind it.
+    // Read at least as much as is buffered, so that a long form is not moved and rescanned many
+    // times.
     let wanted = input.capacity().clamp(*READ_BYTES.start(), *READ_BYTES.end()).max(begin);
     input.resize(begin + wanted, 0);
     let count = loop {
@@ -47,63 +46,63 @@ fn read_more(source: &mut impl Read, input: &mut Vec<u8>) -> io::Result<bool> {
     Ok(count? > 0)
 }
 
-/// A source whose begin is known.
+/// A byte source whose first bytes are buffered for format detection.
 pub(super) struct Text<'a> {
-    /// The first bytes, all of them if the file is short.
+    /// The first bytes, or the whole file if it is short.
     pub(super) head: Vec<u8>,
     rest: Source<'a>,
 }
 
 impl<'a> Text<'a> {
-    /// The text of a file, whatever it is packed or encoded with.
+    /// Opens a source, decompressing it and converting it to UTF-8 as needed.
     ///
     /// # Errors
-    /// If its begin cannot be read.
+    /// Fails if the first bytes cannot be read.
     pub(super) fn open(source: impl Read + Send + 'a, findings: &Findings) -> io::Result<Text<'a>> {
         decode::decoded(Text::peek(Box::new(source))?, findings)
     }
 
-    /// A text that is all there.
+    /// Wraps bytes that are entirely in memory.
     pub(super) fn of(head: Vec<u8>) -> Text<'static> {
         Text { head, rest: Box::new(io::empty()) }
     }
 
-    /// JSON as one object a line, none of them with a time that it did not have.
+    /// Reformats JSON as one object per line, without adding missing timestamps.
     ///
     /// # Errors
-    /// If its begin cannot be read.
+    /// Fails if the first bytes cannot be read.
     pub(super) fn objects_unchanged(self, findings: &Findings) -> io::Result<Text<'a>> {
         Text::peek(Box::new(Objects::new(self.into_source(), findings).unchanged()))
     }
 
-    /// JSON as one object a line.
+    /// Reformats JSON as one object per line.
     ///
     /// # Errors
-    /// If its begin cannot be read.
+    /// Fails if the first bytes cannot be read.
     pub(super) fn objects(self, findings: &Findings) -> io::Result<Text<'a>> {
         Text::peek(Box::new(Objects::new(self.into_source(), findings)))
     }
 
-    /// EDN without a last form that was cut.
+    /// Drops the last EDN form if it is truncated.
     ///
     /// # Errors
-    /// If its begin cannot be read.
+    /// Fails if the first bytes cannot be read.
     pub(super) fn forms(self, findings: &Findings) -> io::Result<Text<'a>> {
         Text::peek(Box::new(Forms::new(self.into_source(), findings)))
     }
 
-    /// The text of a source that is plain already.
+    /// Buffers the first bytes of a source without decoding it.
     ///
     /// # Errors
-    /// If its start cannot be read.
+    /// Fails if the first bytes cannot be read.
     pub(super) fn peek(mut source: Source<'a>) -> io::Result<Text<'a>> {
-        // Most files are short, and one that is asked for little gives it in many pieces.
+        // Most files are short, but an empty buffer would cause many tiny reads.
         let mut head = Vec::with_capacity(*READ_BYTES.start());
         source.by_ref().take(HEAD_BYTES as u64).read_to_end(&mut head)?;
         Ok(Text { head, rest: source })
     }
 
-    /// All of its bytes, the first ones again.
+    /// Returns a reader over all bytes, including the buffered ones.
     pub(super) fn into_source(self) -> Source<'a> {
         Box::new(Cursor::new(self.head).chain(self.rest))
     }

@@ -1,15 +1,14 @@
-//! Lines behind their numbers, as `cat -n`, `nl` and `grep -n` print them, and as people write them:
-//! `1)`, `#1`, `[1]`, `line 1:`.
+//! Strips line numbers as `cat -n`, `nl` and `grep -n` print them, or as people write them: `1)`,
+//! `#1`, `[1]`, `line 1:`.
 
 use std::io::{self, Read};
 
 use super::Text;
 
-/// How many lines tell whether there are numbers.
+/// Number of leading lines examined to detect line numbers.
 const LINES_SEEN: usize = 50;
 
-/// The begin of a text without the numbers before its lines; `None` unless each line has one, and
-/// each is one above the last.
+/// Returns `head` without its line numbers; `None` unless the lines are numbered consecutively.
 pub(in crate::formats) fn without_numbers(head: &[u8]) -> Option<Vec<u8>> {
     let text = std::str::from_utf8(head).ok()?;
     let mut last: Option<u64> = None;
@@ -29,30 +28,29 @@ pub(in crate::formats) fn without_numbers(head: &[u8]) -> Option<Vec<u8>> {
     Some(rest)
 }
 
-/// Whether this may stand before the number of a line.
+/// Returns whether a character may precede a line number, as in `#1` or `line 1`.
 fn is_before_number(c: char) -> bool {
     matches!(c, ' ' | '\t' | '#' | '[' | '(' | 'l' | 'i' | 'n' | 'e' | 'L')
 }
 
-/// Where in a line the next byte stands.
+/// The position of the next byte relative to the line number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Place {
-    /// Before the number.
     Blank,
     Number,
-    /// Behind the number, before the text.
+    /// Between the number and the line's text.
     Gap,
     Text,
 }
 
-/// A source without the numbers.
+/// A reader that removes the number from each line.
 struct Unnumbered<S> {
     source: S,
     place: Place,
 }
 
 impl<S> Unnumbered<S> {
-    /// Whether this byte belongs to the text.
+    /// Advances the state by one byte, and returns whether that byte belongs in the output.
     fn keeps(&mut self, byte: u8) -> bool {
         self.place = match (self.place, byte) {
             (_, b'\n') => {
@@ -94,10 +92,10 @@ impl<S: Read> Read for Unnumbered<S> {
 }
 
 impl<'a> Text<'a> {
-    /// The same lines without the numbers before them.
+    /// Returns the same source without its line numbers.
     ///
     /// # Errors
-    /// If its begin cannot be read.
+    /// Fails if the first bytes cannot be read.
     pub(in crate::formats) fn unnumbered(self) -> io::Result<Text<'a>> {
         Text::peek(Box::new(Unnumbered { source: self.into_source(), place: Place::Blank }))
     }

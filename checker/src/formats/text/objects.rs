@@ -1,13 +1,13 @@
-//! JSON objects in any arrangement, as one object a line.
+//! Reformats JSON objects in any arrangement as one object per line.
 //!
-//! One array or many objects, an object on one line or on twenty, with comments between them,
-//! behind the time stamps of `kubectl logs` or the names of `docker compose logs`: each object
-//! comes out on the line on which it begins, and blank lines stand for the others. Lines that are
-//! plain already are handed on as they are.
+//! The input may be one array or many objects, pretty-printed, interleaved with comments, or
+//! prefixed by `kubectl logs` or `docker compose logs`. Each object is emitted on the line where it
+//! starts, and its other lines become blank. *Plain* lines, which already hold one object each,
+//! pass unchanged.
 //!
-//! What is broken stays broken, so that the reader refuses it with its line. Only where the file
-//! ends within its last object is the fragment handed on without a line end, by which readers know
-//! a cut line.
+//! Malformed input stays malformed, so that the reader rejects it with the right line number. If
+//! the file ends inside its last object, the fragment is emitted without a newline, which readers
+//! recognise as a truncated line.
 
 mod lines;
 mod numbers;
@@ -28,27 +28,27 @@ use crate::escape::visible;
 use crate::history::error::{ReadError, ReadErrorKind};
 use crate::history::read::LINE_BYTES_MAX;
 
-/// Bytes written before they are handed on.
+/// Number of output bytes to buffer before returning them.
 const WRITE_BYTES: usize = 256 << 10;
 
-/// The shortest buffer that is read into without a detour.
+/// Smallest caller's buffer that is filled directly, bypassing the input buffer.
 const DIRECT_BYTES_MIN: usize = if cfg!(test) { 1 } else { 16 << 10 };
 
-/// Longest piece of the file in a message, in characters.
+/// Maximum length of an excerpt from the file in a message.
 const SHOWN_CHARS_MAX: usize = 40;
 
-/// Lines that were written.
+/// Reformatted lines that wait to be read.
 struct Out {
     text: Vec<u8>,
     given: usize,
-    /// The number of the next one.
+    /// Number of the next output line.
     line: u64,
-    /// Whether a line stands behind its place in the file.
+    /// Whether some object was emitted on a later line than in the file.
     has_moved: bool,
 }
 
 impl Out {
-    /// Blank lines up to this one.
+    /// Appends blank lines until the next output line is `line`.
     fn pad(&mut self, line: u64) {
         while self.line < line {
             self.text.push(b'\n');
@@ -56,7 +56,7 @@ impl Out {
         }
     }
 
-    /// Writes a line in the place of a line of the file.
+    /// Appends `text` at its original line number, or as soon after it as possible.
     fn write(&mut self, text: &[u8], line: u64, has_end: bool) {
         self.pad(line);
         self.has_moved |= self.line > line;
@@ -67,7 +67,7 @@ impl Out {
         }
     }
 
-    /// Gives what was not given yet.
+    /// Moves pending output into `buffer`, and returns the number of bytes moved.
     fn give(&mut self, into: &mut [u8]) -> usize {
         let count = into.len().min(self.text.len() - self.given);
         into[..count].copy_from_slice(&self.text[self.given..][..count]);
@@ -80,35 +80,35 @@ impl Out {
     }
 }
 
-/// A source of JSON objects as a source of lines.
+/// A reader that reformats a stream of JSON objects as one object per line.
 pub(super) struct Objects<S> {
     source: S,
     findings: Findings,
-    /// What was read, and how much of it was taken.
+    /// Buffered input. The bytes before `offset` are already processed.
     input: Vec<u8>,
     place: usize,
     ended: bool,
-    /// Bytes of `input` from `place` on that are plain lines.
+    /// Number of bytes from `offset` on that can be passed through unchanged.
     plain: usize,
     out: Out,
-    /// The line of the file at `place`, from 1.
+    /// Line number at `offset`, starting at 1.
     line: u64,
-    /// Whether nothing but white space stands before `place` on its line.
+    /// Whether only white space precedes `offset` on its line.
     is_line_start: bool,
     in_array: bool,
-    /// Whether an object stood behind a prefix: then the file is a log, and lines without an object
-    /// are the log's own.
+    /// Whether some object had a prefix. The file is then a log, and lines without an object are
+    /// skipped.
     is_log: bool,
     passed_over: u64,
-    /// Whether whole lines can be handed on unseen.
+    /// Whether one-object lines may be passed through without being scanned.
     may_be_plain: bool,
-    /// Whether the file had nothing else since its first object.
+    /// Whether the file has had only one-object lines since its first object.
     was_plain: bool,
-    /// Whether the rest is handed on as it is, for the reader to refuse.
+    /// Whether the rest of the input is passed on unchanged, for the reader to reject.
     gave_up: bool,
     scan: Scan,
     untimed: Option<Untimed>,
-    /// Whether objects without a time get one.
+    /// Whether objects without a timestamp get a synthetic one.
     gives_times: bool,
     begun: bool,
 }
@@ -138,13 +138,13 @@ impl<S: Read> Objects<S> {
         }
     }
 
-    /// Gives no object a time that it does not have.
+    /// Disables synthetic timestamps.
     pub(super) fn unchanged(mut self) -> Objects<S> {
         self.gives_times = false;
         self
     }
 
-    /// Reads on; what was taken makes room.
+    /// Discards the processed input and reads more.
     fn fill(&mut self) -> io::Result<()> {
         self.input.drain(..self.place);
         self.place = 0;
@@ -152,8 +152,8 @@ impl<S: Read> Objects<S> {
         Ok(())
     }
 
-    /// Reads plain lines where they are wanted, so that nothing is copied. Returns how many bytes
-    /// they are; 0 if something else comes, or nothing.
+    /// Reads one-object lines directly into the caller's buffer, to avoid a copy. Returns their
+    /// length, or 0 if the fast path does not apply or the input has ended.
     fn read_plain(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let kept = self.input.len() - self.place;
         let is_plain = self.begun
@@ -178,7 +178,7 @@ impl<S: Read> Objects<S> {
         self.may_be_plain = !has_floats;
         self.line += lines;
         self.out.line += lines;
-        // The rest is looked at again once its line is whole.
+        // Keep the remainder, to be scanned again once its line is complete.
         self.scan = Scan::default();
         self.place = 0;
         self.input.clear();
@@ -186,7 +186,8 @@ impl<S: Read> Objects<S> {
         Ok(bytes)
     }
 
-    /// Takes up the next thing of the file; `false` if more of it must be read first.
+    /// Processes the next object, separator or run of lines. Returns `false` if more input is
+    /// needed.
     fn step(&mut self) -> bool {
         let Some(&byte) = self.input.get(self.place) else { return false };
         if self.gave_up {
@@ -197,7 +198,7 @@ impl<S: Read> Objects<S> {
             let (bytes, lines, has_floats) = plain_lines(&self.input[self.place..]);
             self.may_be_plain = !has_floats;
             if bytes > 0 {
-                // An object may have been looked at before its line was whole.
+                // Discard any partial scan made before the line was complete.
                 self.scan = Scan::default();
                 self.out.pad(self.line);
                 self.plain = bytes;
@@ -227,7 +228,7 @@ impl<S: Read> Objects<S> {
         }
     }
 
-    /// What stands between objects.
+    /// Processes text between objects. Returns `false` if more input is needed.
     fn other(&mut self) -> bool {
         let rest = &self.input[self.place..];
         let Some(length) = memchr::memchr(b'\n', rest).or(self.ended.then_some(rest.len())) else {
@@ -275,7 +276,7 @@ impl<S: Read> Objects<S> {
         true
     }
 
-    /// The object that begins at `place`.
+    /// Processes the object that starts at `offset`. Returns `false` if more input is needed.
     fn object(&mut self) -> bool {
         let rest = &self.input[self.place..];
         match self.scan.go_on(rest) {
@@ -288,7 +289,7 @@ impl<S: Read> Objects<S> {
         }
         let scan = std::mem::take(&mut self.scan);
         let object = &rest[..scan.length];
-        // A line that lost its end may be closed by a later one.
+        // A line that lost its closing brace may appear to be closed by a later line.
         if scan.lines > 0 && serde_json::from_slice::<IgnoredAny>(object).is_err() {
             self.first_line();
             return true;
@@ -318,13 +319,13 @@ impl<S: Read> Objects<S> {
         true
     }
 
-    /// The file ends within an object, or the object never does.
+    /// Handles an object that is cut off by the end of the file, or that is never closed.
     fn fragment(&mut self) {
         let scan = std::mem::take(&mut self.scan);
         let rest = self.input[self.place..].trim_ascii_end();
         let is_cut = serde_json::from_slice::<IgnoredAny>(rest)
             .is_err_and(|error| error.is_eof() || scan.lines == 0);
-        // An object that holds a second operation lost its own end long before.
+        // An object that contains a second operation is malformed rather than truncated.
         let operations = [&b"\"type\""[..], b"\"proc\"", b"\"ClientId\""]
             .map(|name| memchr::memmem::find_iter(rest, name).count());
         if !self.ended || !is_cut || operations.iter().any(|count| *count > 1) {
@@ -336,7 +337,7 @@ impl<S: Read> Objects<S> {
         self.out.write(&fragment, self.line, false);
     }
 
-    /// Hands on the line at `place` as it is: it holds an object that is broken.
+    /// Passes on the current line unchanged, so that the reader reports its malformed object.
     fn first_line(&mut self) {
         let rest = &self.input[self.place..];
         let length = memchr::memchr(b'\n', rest).unwrap_or(rest.len());
@@ -345,7 +346,7 @@ impl<S: Read> Objects<S> {
         self.out.write(&line, self.line, true);
     }
 
-    /// Refuses the object that was just taken.
+    /// Rejects the file with a JSON error at the current line.
     fn refuse(&mut self, message: String) {
         self.findings.refuse(ReadError {
             line: self.line,
@@ -356,7 +357,7 @@ impl<S: Read> Objects<S> {
         self.gave_up = true;
     }
 
-    /// What can be said once everything was taken.
+    /// Pads the output and adds the notes that are known only at end of file.
     fn finish(&mut self) {
         self.out.pad(self.line);
         if std::mem::take(&mut self.out.has_moved) {
@@ -381,7 +382,7 @@ impl<S: Read> Objects<S> {
 impl<S: Read> Read for Objects<S> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         loop {
-            // What was written stands before the plain lines behind it.
+            // Buffered output precedes any lines that are passed through.
             let written = self.out.give(into);
             if written > 0 {
                 return Ok(written);

@@ -1,5 +1,5 @@
-//! An object around all operations, `{"run":7,"operations":[{…},{…}]}`, as programs save what they
-//! keep in one place.
+//! Extracts the operations from an enclosing JSON object, such as
+//! `{"run":7,"operations":[{…},{…}]}`.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -9,14 +9,15 @@ use serde_json::value::RawValue;
 use super::{Findings, Text};
 use crate::escape::visible;
 
-/// Longest name in a note, in characters.
+/// Maximum length of a field name quoted in a note.
 const SHOWN_CHARS_MAX: usize = 40;
 
 impl Text<'_> {
-    /// The list of objects in the only object of a file of JSON; the same text if it is another one.
+    /// If the file is one JSON object with exactly one array of objects, returns that array.
+    /// Otherwise returns the file unchanged.
     ///
     /// # Errors
-    /// If it cannot be read.
+    /// Fails if the file cannot be read.
     pub(in crate::formats) fn unwrapped(self, findings: &Findings) -> io::Result<Self> {
         if !holds_objects(&self.head) {
             return Ok(self);
@@ -36,7 +37,7 @@ impl Text<'_> {
             "the operations were read from the field `{}`",
             visible(name, SHOWN_CHARS_MAX)
         ));
-        // The lines keep their numbers.
+        // Pad with newlines to preserve the line numbers.
         let begin = list.get().as_ptr() as usize - all.as_ptr() as usize;
         let mut text = vec![b'\n'; memchr::memchr_iter(b'\n', &all[..begin]).count()];
         text.extend_from_slice(list.get().as_bytes());
@@ -44,7 +45,7 @@ impl Text<'_> {
     }
 }
 
-/// Whether a text seems to be one object that has a list of objects.
+/// Returns whether the file appears to be a single object that contains an array of objects.
 fn holds_objects(head: &[u8]) -> bool {
     let text = head.trim_ascii_start();
     if !text.starts_with(b"{") {

@@ -1,12 +1,12 @@
-//! A checksum at the speed of memory, against disks and transfers, not against people.
+//! Computes a fast, non-cryptographic checksum that detects corruption but not tampering.
 
-/// An odd number with bits everywhere: 2^64 divided by the golden ratio.
+/// An odd multiplier with well-spread bits: 2^64 divided by the golden ratio.
 const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// The checksum of `bytes`.
+/// Returns the checksum of `bytes`.
 ///
-/// Each word goes through a reversible step of one of four lanes, so that a change within one word
-/// is always seen.
+/// Each word is mixed into one of four lanes by an invertible step, so a change within a single
+/// word is always detected.
 pub(in crate::history) fn checksum(bytes: &[u8]) -> u64 {
     let mut lanes = [1_u64, 2, 3, 4];
     let (blocks, rest) = bytes.as_chunks::<32>();

@@ -1,4 +1,4 @@
-//! The history of some bytes, none of which is trusted.
+//! Decodes and validates a binary history, treating every byte as untrusted.
 
 use std::io::{self, Read};
 
@@ -16,11 +16,11 @@ use crate::history::values::{DEPTH_MAX, ValueId, ValueTable};
 use crate::history::{CutLine, History, Mark};
 use crate::parallel;
 
-/// Reads a history, on two threads if there may be so many.
+/// Reads a binary history, on two threads if `threads` allows.
 ///
 /// # Errors
-/// If the source cannot be read, is cut or damaged, or is nothing that
-/// [`write_binary`](super::write_binary) writes.
+/// If the source cannot be read, is truncated or corrupt, or was not written by
+/// [`write_binary`](super::write_binary).
 pub(crate) fn read(mut source: impl Read + Send, threads: usize) -> Result<History, ReadError> {
     history(&mut source, threads).map_err(|kind| ReadError {
         line: 1,
@@ -51,9 +51,8 @@ fn history(source: &mut (impl Read + Send), threads: usize) -> Result<History> {
     section(source, u64::MAX, &mut bytes)?;
     let mut history = Fields(&bytes).tables()?;
     let mut sections = Sections { limits: Limits::of(&history), source, bytes: Vec::new() };
-    // What is taken apart lies in memory that is used again and again, what is put into the history
-    // in new memory; to be given that by the kernel costs as much as all the rest, so the two are
-    // two threads' work.
+    // Decoding reuses one buffer, but the history needs fresh memory. Its page faults cost as much
+    // as all other work, so decoding and appending run on separate threads.
     if threads < 2 {
         while sections.next(&mut history.operations)? {}
     } else {
@@ -77,16 +76,16 @@ fn exactly(source: &mut impl Read, into: &mut [u8]) -> Result<()> {
     })
 }
 
-/// The sections of rows.
+/// Reads the sections that contain operations.
 struct Sections<'a, S> {
     limits: Limits,
     source: &'a mut S,
-    /// Those of the last one.
+    /// Reused buffer with the most recently read section.
     bytes: Vec<u8>,
 }
 
 impl<S: Read> Sections<'_, S> {
-    /// Adds the operations of the next one; false if it is the empty one, which is the last.
+    /// Appends the operations of the next section. Returns false at the final, empty section.
     fn next(&mut self, operations: &mut Vec<Operation>) -> Result<bool> {
         section(self.source, (SECTION_ROWS * ROW_BYTES) as u64, &mut self.bytes)?;
         self.limits.operations(&self.bytes, operations)?;
@@ -94,7 +93,7 @@ impl<S: Read> Sections<'_, S> {
     }
 }
 
-/// Reads a section of at most `bytes_max` bytes.
+/// Reads a section of at most `bytes_max` bytes into `bytes`, and verifies its checksum.
 fn section(source: &mut impl Read, bytes_max: u64, bytes: &mut Vec<u8>) -> Result<()> {
     let mut head = [0; 16];
     exactly(source, &mut head)?;
@@ -104,7 +103,7 @@ fn section(source: &mut impl Read, bytes_max: u64, bytes: &mut Vec<u8>) -> Resul
         return Err(wrong("a section exceeds the maximum length"));
     }
     bytes.clear();
-    // Grows with what comes, whatever the length says.
+    // The buffer grows with the data actually read, not with the declared length.
     let count = source.take(length).read_to_end(bytes)?;
     if (count as u64) < length {
         return Err(wrong("the file is truncated"));
@@ -115,21 +114,21 @@ fn section(source: &mut impl Read, bytes_max: u64, bytes: &mut Vec<u8>) -> Resul
     Ok(())
 }
 
-/// The text of a value may have this many bytes, and [`VALUE_EXPANSION_MAX`] more for each byte of
-/// the table of values.
+/// A value may expand to this many bytes of text, plus [`VALUE_EXPANSION_MAX`] for each byte of the
+/// value table.
 const VALUE_BYTES_FREE: usize = 1 << 20;
 const VALUE_EXPANSION_MAX: usize = 16;
 
-/// How large a value is as text.
+/// Size of a value once it is expanded to text.
 #[derive(Clone, Copy)]
 struct Extent {
-    /// Of its pairs, which are followed by recursion.
+    /// Nesting depth of pairs, which is limited because pairs are expanded recursively.
     depth: usize,
-    /// At least.
+    /// Lower bound on the length of the text.
     bytes: usize,
 }
 
-/// What is left of the tables.
+/// Decodes little-endian fields from the front of a byte slice.
 struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {
@@ -221,7 +220,7 @@ impl<'a> Fields<'a> {
     fn values(&mut self) -> Result<ValueTable> {
         let mut values = ValueTable::default();
         let mut extents: Vec<Extent> = Vec::new();
-        // A pair may name one value twice, so a few bytes could spell a text of any length.
+        // A pair may refer to one value twice, so a few bytes could expand exponentially.
         let bytes_max = VALUE_BYTES_FREE + self.0.len() * VALUE_EXPANSION_MAX;
         for _ in 0..self.number()? {
             let (value, extent) = match self.array()? {
@@ -259,7 +258,7 @@ impl<'a> Fields<'a> {
         Ok(values)
     }
 
-    /// A value that stands by itself or earlier in its table.
+    /// Reads a value ID, which must be inline or refer to an earlier entry of the table.
     fn earlier_value(&mut self, extents: &[Extent]) -> Result<(ValueId, Extent)> {
         let value = known(ValueId::of_raw(self.number()? as i64), extents.len())
             .filter(|value| *value != ValueId::NONE);
@@ -270,7 +269,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// The value, if it is one of a table of so many. So nothing in a table names itself.
+/// Returns `value` unless it refers to a table entry at or past `count`. This rules out cycles.
 fn known(value: ValueId, count: usize) -> Option<ValueId> {
     let known = value.is_by_itself()
         || value == ValueId::NONE
@@ -278,7 +277,7 @@ fn known(value: ValueId, count: usize) -> Option<ValueId> {
     known.then_some(value)
 }
 
-/// How much there is of everything that an operation may name.
+/// Sizes of the tables that an operation may refer to, for validating its indices.
 struct Limits {
     lines: u64,
     keys: usize,

@@ -1,4 +1,4 @@
-//! The bytes of a history.
+//! Encodes a history in the binary format.
 
 use std::io::{self, Write};
 
@@ -9,10 +9,10 @@ use crate::history::names::Names;
 use crate::history::operation::{Function, KeyId, Operation, Outcome, SmallId};
 use crate::history::values::Entry;
 
-/// Writes a history as bytes.
+/// Writes `history` to `out` in the binary format.
 ///
 /// # Errors
-/// Those of `out`, and of a text past 4 GiB.
+/// If writing to `out` fails, or a string is longer than 4 GiB.
 pub fn write_binary(history: &History, out: &mut impl Write) -> io::Result<()> {
     out.write_all(&MAGIC)?;
     out.write_all(&VERSION.to_le_bytes())?;
@@ -40,7 +40,7 @@ fn tables(history: &History) -> io::Result<Vec<u8>> {
     let (cut_line, cut_bytes) = history.cut_line.map_or((0, 0), |cut| (cut.line, cut.bytes as u64));
     out.extend(cut_line.to_le_bytes());
     out.extend(cut_bytes.to_le_bytes());
-    // An empty text is no header.
+    // An empty string encodes the absence of a header.
     let header = history.header.as_ref().map(serde_json::to_string).transpose()?;
     text(&mut out, &header.unwrap_or_default())?;
     let feeds = history.feeds.lines();
@@ -101,7 +101,7 @@ fn row(out: &mut Vec<u8>, operation: &Operation) {
         error_kind,
         outcome,
     } = *operation;
-    // Zero is no name.
+    // Zero encodes `None`.
     let small = |id: Option<SmallId>| id.map_or(0, |id| id.index() as u16 + 1);
     let outcome = match outcome {
         Outcome::Ok => 0_u8,
@@ -124,7 +124,7 @@ fn row(out: &mut Vec<u8>, operation: &Operation) {
     for number in [key.map_or(0, KeyId::number), invoke_line, complete_line] {
         out.extend(number.to_le_bytes());
     }
-    // The outcome stands above the function's number, which needs no more than 17 bits.
+    // The outcome goes in the top byte, as the function code needs at most 17 bits.
     out.extend((function | u32::from(outcome) << 24).to_le_bytes());
     for id in [small(node), small(error_kind)] {
         out.extend(id.to_le_bytes());

@@ -1,9 +1,9 @@
-//! A line with one event of a feed in the usual spelling, read by hand.
+//! Parses single-event feed lines in the recorder's layout, bypassing serde.
 
 use super::{Content, Feeds, Item, What, short};
 use crate::scanner::{Cursor, Span};
 
-/// One event, with its texts as positions in the bytes that it was read from.
+/// A feed event, with its strings as spans into the parsed buffer.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::history) struct FastEvent {
     time_ns: u64,
@@ -11,7 +11,7 @@ pub(in crate::history) struct FastEvent {
     key: Span,
     value: Value,
     revision: Option<i64>,
-    /// Whether it is the only item of `events`.
+    /// Whether the event came as the only element of `events`, rather than as `event`.
     is_message: bool,
 }
 
@@ -22,8 +22,8 @@ enum Value {
 }
 
 impl FastEvent {
-    /// The line that begins at `begin` of `piece` and where the one after it begins; `None` unless
-    /// it is spelled as usual and ends there.
+    /// Parses the line at offset `start` and returns it with the offset of the next line. Returns
+    /// `None` unless it is a complete event line in the expected layout.
     pub(in crate::history) fn parse(piece: &[u8], begin: usize) -> Option<(FastEvent, usize)> {
         let mut cursor = Cursor::new(piece, begin);
         cursor.literal(b"{\"")?;
@@ -42,7 +42,7 @@ impl FastEvent {
         }
         cursor.literal(b"key\":\"")?;
         let key = cursor.text()?;
-        // The recorder sorts the fields; the manual has the value first.
+        // The recorder writes `revision` first, while the manual's examples have `value` first.
         let mut revision = revision_field(&mut cursor)?;
         let value = value_field(&mut cursor)?;
         if revision.is_none() {
@@ -56,8 +56,8 @@ impl FastEvent {
         Some((FastEvent { time_ns, process, key, value, revision, is_message }, cursor.place()))
     }
 
-    /// Adds it as the line of this number. `piece` are the bytes that it was read from, and `whole`
-    /// is the same if they are known to be text.
+    /// Adds the event to `feeds` as line `line`. `piece` is the parsed buffer, and `utf8` is the
+    /// same buffer if it is known to be valid UTF-8.
     #[inline]
     pub(in crate::history) fn add_to(
         &self,
@@ -81,7 +81,7 @@ impl FastEvent {
     }
 }
 
-/// `Some(None)` if the field does not come next.
+/// Parses an optional `revision` field. Returns `Some(None)` if the field does not come next.
 #[inline]
 fn revision_field(cursor: &mut Cursor<'_>) -> Option<Option<i64>> {
     if cursor.literal(b",\"revision\":").is_none() {
@@ -96,7 +96,7 @@ fn value_field(cursor: &mut Cursor<'_>) -> Option<Value> {
         return Some(Value::Known(Content::UNSTATED));
     }
     let begin = cursor.place();
-    // Stores that keep texts send a number between quotes.
+    // Stores that keep strings send numbers in quotes.
     let is_quoted = cursor.literal(b"\"").is_some();
     if let Some(number) = cursor.number()
         && (!is_quoted || cursor.literal(b"\"").is_some())

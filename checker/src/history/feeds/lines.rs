@@ -1,12 +1,12 @@
-//! Feeds as lines again, for files that are not text.
+//! Converts feeds back to JSON lines, for storage in the binary history.
 
 use serde_json::{Map, Value, json};
 
 use super::{Feeds, Filter, Item, Opening, What};
 
 impl Feeds {
-    /// The lines of all feeds, each with its number in the file. Who takes them up in their order has
-    /// the same feeds.
+    /// Returns the lines of all feeds with their line numbers. Adding them in order rebuilds the
+    /// feeds.
     pub(in crate::history) fn lines(&self) -> Vec<(u64, Value)> {
         self.openings.iter().flat_map(|opening| self.lines_of(opening)).collect()
     }

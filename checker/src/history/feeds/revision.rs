@@ -1,12 +1,12 @@
-//! Revisions as stores write them: numbers, their digits as text, and PostgreSQL's places in its
-//! log, `16/B374D848`.
+//! Deserialises revisions (integers, decimal strings, or PostgreSQL LSNs such as `16/B374D848`) and
+//! the feed line fields that contain them.
 
 use std::fmt;
 
 use serde::Deserialize;
 use serde::de::{Deserializer, Error, IgnoredAny, MapAccess, Visitor};
 
-/// A revision.
+/// A store's revision number, deserialised from any of the supported notations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Revision(pub(super) i64);
 
@@ -45,7 +45,7 @@ impl<'de> Deserialize<'de> for Revision {
     }
 }
 
-/// `{"revision":20}`, or the number alone.
+/// The `bookmark` field of a feed line: `{"revision":20}`, or just the number.
 #[derive(Debug)]
 pub(super) struct Bookmark {
     pub(super) revision: i64,
@@ -64,13 +64,13 @@ impl<'de> Deserialize<'de> for Bookmark {
     }
 }
 
-/// `{"revision":14}`, or anything else, which says no more than that it is open.
+/// The `opened` field of a feed line: `{"revision":14}`, or a bare confirmation.
 #[derive(Debug, Default)]
 pub(super) struct Opened {
     pub(super) revision: Option<i64>,
 }
 
-/// `{"why":"…","compacted":15,"waited_ms":5000}`, or a reason alone.
+/// The `closed` field: `{"why":"…","compacted":15,"waited_ms":5000}`, or just a reason.
 #[derive(Debug, Default)]
 pub(super) struct Closed {
     pub(super) why: String,
@@ -78,7 +78,7 @@ pub(super) struct Closed {
     pub(super) waited_ms: Option<u64>,
 }
 
-/// The fields of an object that are known here; of anything else none.
+/// The recognised members of an `opened` or `closed` field. All others are ignored.
 #[derive(Default)]
 struct Known {
     why: String,

@@ -1,4 +1,5 @@
-//! The binary history: the same history to the last byte, and whatever the bytes, an answer.
+//! Tests that the binary history format round-trips exactly, and that corrupt input never causes a
+//! panic.
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -22,7 +23,7 @@ fn refused(bytes: &[u8]) -> String {
     read(bytes, &options).map(|_| ()).unwrap_err().to_string()
 }
 
-/// Histories with everything a history can have.
+/// Generates `count` random histories that together use every feature of the format.
 fn histories(count: usize) -> impl Iterator<Item = History> {
     let mut chance = ChaCha8Rng::seed_from_u64(12);
     let read = move || {
@@ -41,7 +42,7 @@ fn a_history_comes_back_whole() {
     for history in histories(400) {
         let bytes = bytes_of(&history);
         assert_eq!(detect(&bytes), Format::Binary);
-        // What its values may mean is another question.
+        // Use the raw reader, because the interpretation of values is not under test.
         let raw = binary::read(&bytes[..], 1).unwrap();
         assert_eq!(told(Ok(raw.clone())), told(Ok(history.clone())));
         assert_eq!(bytes_of(&raw), bytes);
@@ -88,7 +89,7 @@ fn one_changed_byte_or_a_cut_is_an_error() {
     );
 }
 
-/// The same bytes with checksums that fit, as somebody would make them who means harm.
+/// Recomputes the section checksums, as the author of a malicious file would.
 fn with_checksums(bytes: &mut [u8]) {
     let mut begin = 12;
     while let Some(head) = bytes.get(begin..begin + 16) {
@@ -119,7 +120,7 @@ fn hostile_bytes_with_right_checksums_are_an_error_or_a_history_that_can_be_judg
             Ok(import) => {
                 judged += 1;
                 assert!(import.history.operations.len() <= bytes.len() / 60);
-                // Whatever it names is there: nothing of this panics.
+                // Every ID in the history must resolve, so neither call may panic.
                 told(Ok(import.history.clone()));
                 crate::judge::judge(&import.history, Traces::Missing);
             }
@@ -128,7 +129,7 @@ fn hostile_bytes_with_right_checksums_are_an_error_or_a_history_that_can_be_judg
     assert!(refused > 300 && judged > 100, "{refused} refused, {judged} judged");
 }
 
-/// Reads a damaged history and does with it what `squall check` does. Whether it was read.
+/// Reads and checks a corrupt history as `squall check` does. Returns whether it could be read.
 fn is_checked(bytes: &[u8]) -> bool {
     let Ok(understood) = understand(bytes, &ReadOptions::default(), None) else { return false };
     let judging = Judging { model: None, options: Options::default() };
@@ -148,7 +149,8 @@ fn damaged_fields_of_operations_never_panic() {
         let mut bytes = bytes_of(&history);
         let rows = bytes.len() - 16 - 60 * history.operations.len();
         for _ in 0..chance.random_range(1..3) {
-            // A field of 4 bytes, or half of one of 8: small, huge, or that of another operation.
+            // Set a 4-byte field, or half of an 8-byte one, to a small, huge or other operation's
+            // value.
             let field = 4 * chance.random_range(0..15);
             let [to, from] = [(); 2]
                 .map(|()| rows + 60 * chance.random_range(0..history.operations.len()) + field);
@@ -192,7 +194,7 @@ fn a_length_that_was_told_takes_no_memory() {
     let mut bytes = bytes_of(&History::default());
     bytes[12..20].copy_from_slice(&u64::MAX.to_le_bytes());
     assert!(refused(&bytes).contains("the file is truncated"));
-    // As many marks as a number can tell, and none comes.
+    // The file declares `u64::MAX` non-client events and contains none.
     let mut bytes = bytes_of(&History::default());
     let marks = 12 + 16 + 24 + 4;
     bytes[marks..marks + 8].copy_from_slice(&u64::MAX.to_le_bytes());

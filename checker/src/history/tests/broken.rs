@@ -1,4 +1,4 @@
-//! Every way in which a file can be wrong, with its place and words.
+//! Tests the error message and position for each kind of malformed history file.
 
 use std::io::{self, BufReader, Read};
 
@@ -11,7 +11,7 @@ const INVOKE: &str = r#"{"index":0,"time":100,"type":"invoke","process":3,"f":"w
 const OK: &str = r#"{"index":1,"time":200,"type":"ok","process":3,"f":"write","key":"k3","value":17,"node":"n2"}"#;
 const INFO: &str = r#"{"index":1,"time":200,"type":"info","process":3,"f":"write","key":"k3","value":17,"error":{"kind":"timeout"}}"#;
 
-/// The error of a file of these lines.
+/// Returns the error message for a file that consists of `lines`.
 fn error(lines: &[&str]) -> String {
     let text = lines.join("\n") + "\n";
     History::read(text.as_bytes()).expect_err("the file is broken").to_string()

@@ -1,4 +1,5 @@
-//! Neither threads, nor chunks, nor who reads a line can be seen in a history or an error.
+//! Tests that histories and errors do not depend on the thread count, the chunk size, or whether
+//! the fast parser or serde reads a line.
 
 use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt, SeedableRng};
@@ -10,7 +11,7 @@ use crate::history::chunks::{self, Chunking, LineReader};
 use crate::history::error::{ReadError, ReadErrorKind};
 use crate::history::read::Reader;
 
-/// A reader that reads nothing by hand.
+/// A line reader that disables the hand-written fast path, so that serde parses every line.
 struct BySerde<L>(L);
 
 impl<L: LineReader> LineReader for BySerde<L> {
@@ -35,7 +36,7 @@ impl<L: LineReader> LineReader for BySerde<L> {
     }
 }
 
-/// Everything of a history, or the error, as text.
+/// Formats a whole history, or the read error, as text for comparison.
 pub(super) fn told(read: Result<History, ReadError>) -> String {
     let history = match read {
         Ok(history) => history,
@@ -61,7 +62,8 @@ fn read<L: LineReader>(
     told(chunks::read(bytes, &mut lines, chunking).and_then(|()| finish(lines)))
 }
 
-/// Reads as both formats, in many ways, and compares. How many of the two are histories.
+/// Asserts that `bytes` give the same result with every chunking as with serde alone. Returns 1 if
+/// they are a valid history, otherwise 0.
 fn check<L: LineReader + Default>(
     bytes: &[u8],
     finish: fn(L) -> Result<History, ReadError>,
@@ -69,7 +71,7 @@ fn check<L: LineReader + Default>(
 ) -> usize {
     let expected = told(chunks_by_serde::<L>(bytes).and_then(finish));
     let mut ways = vec![Chunking::default()];
-    // Small chunks are many steps, and each starts its threads.
+    // Small chunks mean many steps, and each step spawns threads.
     for (threads, bytes) in [(1, 1..2), (1, 2..40), (1, 40..600), (2, 40..600), (7, 200..2_000)] {
         let bytes = chance.random_range(bytes);
         ways.push(Chunking { threads, bytes });
@@ -92,7 +94,7 @@ fn chunks_by_serde<L: LineReader + Default>(bytes: &[u8]) -> Result<L, ReadError
     Ok(lines.0)
 }
 
-/// Values whose spelling is a trap.
+/// JSON values that a hand-written parser easily gets wrong.
 const VALUES: [&str; 26] = [
     "1",
     "2",
@@ -122,7 +124,7 @@ const VALUES: [&str; 26] = [
     "{}",
 ];
 
-/// Names whose spelling is a trap.
+/// JSON keys that a hand-written parser easily gets wrong.
 const NAMES: [&str; 8] = ["\"k\"", "\"k\"", "\"k2\"", "\"\"", "\"é\"", "\"\\u006b\"", "17", "null"];
 
 const ERRORS: [&str; 8] = [
@@ -140,7 +142,7 @@ fn pick<'a>(from: &[&'a str], chance: &mut impl Rng) -> &'a str {
     from.choose(chance).unwrap()
 }
 
-/// One line, spelled as our programs spell it or a little otherwise.
+/// Formats one line as Squall writes it or, occasionally, with other fields or whitespace.
 fn spelled(fields: &[(&str, String)], chance: &mut impl Rng) -> String {
     let mut fields: Vec<(&str, String)> = fields.to_vec();
     let way = chance.random_range(0..40);
@@ -160,7 +162,7 @@ fn spelled(fields: &[(&str, String)], chance: &mut impl Rng) -> String {
     format!("{{{}}}{end}", fields.join(separator))
 }
 
-/// A history of our own that is right but for what the spelling does to it.
+/// Generates a native history that is valid unless a formatting variation breaks it.
 pub(super) fn our_lines(chance: &mut impl Rng) -> String {
     let mut text = String::new();
     if chance.random_ratio(1, 4) {
@@ -212,7 +214,7 @@ pub(super) fn our_lines(chance: &mut impl Rng) -> String {
     text
 }
 
-/// The same, with one operation per line.
+/// Generates a history in the format with one operation per line.
 fn operation_lines(chance: &mut impl Rng) -> String {
     let mut text = String::new();
     for place in 0..chance.random_range(1..20_u64) {
@@ -244,7 +246,7 @@ fn operation_lines(chance: &mut impl Rng) -> String {
     text
 }
 
-/// Breaks a few bytes, or cuts the file.
+/// Sometimes corrupts a few bytes of `text` or truncates it.
 fn broken(text: String, chance: &mut impl Rng) -> Vec<u8> {
     let mut bytes = text.into_bytes();
     for _ in 0..*[0, 0, 0, 1, 3].choose(chance).unwrap() {
@@ -277,7 +279,7 @@ fn a_history_is_the_same_by_hand_and_by_serde_in_any_chunks_on_any_threads() {
         let text = operation_lines(&mut chance);
         theirs += check::<Rows>(&broken(text, &mut chance), Rows::finish, &mut chance);
     }
-    // Both sides of each answer were compared.
+    // Both valid and invalid inputs must have been compared.
     for histories in [ours, theirs] {
         assert!(
             (ROUNDS / 8..ROUNDS * 7 / 8).contains(&histories),

@@ -1,4 +1,4 @@
-//! What a good file becomes, and a file that was cut.
+//! Tests the reader on valid and truncated history files.
 
 use crate::history::event::EventType;
 use crate::history::mark::{EndReason, Finding, Stage};

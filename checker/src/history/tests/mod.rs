@@ -1,4 +1,4 @@
-//! The reader on good, cut and broken files, and against the writer.
+//! Tests the history reader on valid, truncated and malformed files, and against the writer.
 
 mod binary;
 mod broken;

@@ -1,5 +1,4 @@
-//! What the writer writes the reader reads, whatever stands in it; and no bytes at all make the
-//! reader panic.
+//! Tests that the reader reads back whatever the writer writes, and that no input makes it panic.
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -13,7 +12,7 @@ use crate::history::write::{
     LineError, LineValue, OperationLine, write_event, write_header, write_operation,
 };
 
-/// Text that quotes, ends lines, obeys terminals, hides and is not Latin.
+/// Generates text with quotes, line breaks, terminal escapes, invisible and non-Latin characters.
 fn hostile_text(chance: &mut ChaCha8Rng) -> String {
     const PIECES: [&str; 14] = [
         "k",

@@ -1,5 +1,6 @@
-//! The operations of a log, parsed once. Values are Jepsen's: `["send", key, value]`, answered with
-//! `["send", key, [offset, value]]`, and `["poll", {key: [[offset, value], …]}]`.
+//! Parses the operations of a log once, for all checks. Values use Jepsen's format:
+//! `["send", key, value]`, which completes as `["send", key, [offset, value]]`, and
+//! `["poll", {key: [[offset, value], …]}]`.
 
 use std::collections::BTreeMap;
 
@@ -11,37 +12,38 @@ use crate::history::value_text::name_of;
 use crate::invariants::breach::shown;
 use crate::invariants::object::{Act, Object};
 
-/// A key (a topic partition), numbered in the order of first appearance.
+/// An interned key (topic partition), numbered in order of first appearance.
 pub(super) type Key = u32;
 
-/// A value that is sent to a key.
+/// A log message: a key and an interned value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Message {
     pub(super) key: Key,
     value: u32,
 }
 
-/// One step of a completed operation.
+/// One send or poll within an operation.
 pub(super) enum Step {
-    /// With the offset that the store gave, if it is known.
+    /// A sent message, with its assigned offset if known.
     Send(Message, Option<u64>),
-    /// Messages with their offsets, key by key; `None` if the result is not recorded.
+    /// The polled messages and their offsets, grouped by key; `None` if the result was not
+    /// recorded.
     Poll(Option<Vec<(Message, u64)>>),
 }
 
-/// One operation.
+/// A log operation with its value parsed.
 pub(super) struct Call<'a> {
     pub(super) act: Act<'a>,
-    /// The messages that it was asked to send.
+    /// The messages that the invocation asked to send.
     pub(super) sends: Vec<Message>,
-    /// The steps of its completion, or of its invocation if the completion has none.
+    /// The micro-operations of the completion, or of the invocation if the completion has none.
     pub(super) steps: Vec<Step>,
     /// The keys of an `assign`.
     pub(super) keys: Vec<Key>,
 }
 
 impl Call<'_> {
-    /// The messages that its polls showed, with their offsets.
+    /// Returns the messages that this operation polled, with their offsets.
     pub(super) fn polled(&self) -> impl Iterator<Item = (Message, u64)> {
         self.steps.iter().flat_map(|step| match step {
             Step::Poll(Some(records)) => records.iter().copied(),
@@ -49,7 +51,7 @@ impl Call<'_> {
         })
     }
 
-    /// The messages that the store acknowledged, with their offsets.
+    /// Returns the sent messages that the store acknowledged, with their offsets.
     pub(super) fn acknowledged(&self) -> impl Iterator<Item = (Message, Option<u64>)> {
         self.steps.iter().filter_map(|step| match step {
             Step::Send(message, offset) if self.act.is_ok() => Some((*message, *offset)),
@@ -58,7 +60,7 @@ impl Call<'_> {
     }
 }
 
-/// All operations of a log, in the order of their invocations.
+/// All operations of a log, in invocation order.
 pub(super) struct Calls<'a> {
     pub(super) history: &'a History,
     pub(super) all: Vec<Call<'a>>,
@@ -66,8 +68,10 @@ pub(super) struct Calls<'a> {
 }
 
 impl<'a> Calls<'a> {
+    /// Parses every operation of `object`, including failed ones.
+    ///
     /// # Errors
-    /// The reason, if an operation that happened or may have happened has a value of another shape.
+    /// Returns the reason if an operation that did not fail has a malformed value.
     pub(super) fn parse(object: &Object<'a>) -> Result<Calls<'a>, String> {
         let mut parser = Parser::default();
         let all = object.with_failed().map(|act| parser.call(act).ok_or_else(|| act.doubt()));
@@ -75,23 +79,23 @@ impl<'a> Calls<'a> {
         Ok(Calls { history: object.history, all, parser })
     }
 
-    /// A key in a sentence.
+    /// Formats a key for an explanation.
     pub(super) fn key(&self, key: Key) -> String {
         shown(&self.parser.key_spellings[key as usize])
     }
 
-    /// The value of a message in a sentence.
+    /// Formats a message's value for an explanation.
     pub(super) fn value(&self, message: Message) -> String {
         shown(&self.parser.values.get(message.value as usize).unwrap_or_default())
     }
 }
 
-/// Whether an operation is a successful poll that returned a message.
+/// Returns whether an operation succeeded and polled at least one message.
 pub(super) fn shows_message(act: &Act<'_>) -> bool {
     act.is_ok() && Parser::default().call(*act).is_some_and(|call| call.polled().next().is_some())
 }
 
-/// Whether the value of a transaction is a list of sends and polls.
+/// Returns whether a transaction's value is a non-empty list of sends and polls.
 pub(crate) fn is_log_transaction(json: &str) -> bool {
     Parser::default().steps(json).is_some_and(|steps| !steps.is_empty())
 }
@@ -104,10 +108,10 @@ struct Parser {
     values: Names,
 }
 
-/// The result of a poll for one key.
+/// The `(offset, value)` pairs that a poll returned for one key.
 type Records<'a> = Vec<(u64, &'a RawValue)>;
 
-/// A map of EDN whose keys are not strings.
+/// A poll result with non-string keys, as the EDN importer encodes it.
 #[derive(serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 struct EdnMap<'a> {
@@ -136,7 +140,7 @@ impl Parser {
         Some(call)
     }
 
-    /// The keys of a JSON object are strings whatever was sent, so quotes do not count.
+    /// Interns a key, ignoring quotes, because JSON object keys are strings whatever type was sent.
     fn key(&mut self, json: &str) -> Key {
         let key = self.keys.intern(name_of(json).unwrap_or(json));
         if key == self.key_spellings.len() {
@@ -149,15 +153,15 @@ impl Parser {
         Message { key, value: self.values.intern(value.get()) as u32 }
     }
 
-    /// A list, or a set of EDN.
+    /// Parses the keys of an `assign`, given as a list or an EDN set.
     fn assigned_keys(&mut self, json: &str) -> Vec<Key> {
         let list = json.strip_prefix("{\"set\":").and_then(|rest| rest.strip_suffix('}'));
         let keys: Vec<&RawValue> = serde_json::from_str(list.unwrap_or(json)).unwrap_or_default();
         keys.into_iter().map(|key| self.key(key.get())).collect()
     }
 
-    /// A pair may be the message itself, or `[offset, message]` in a file with one line for each
-    /// operation. Both count as sent.
+    /// Parses the messages that an invocation sends. A pair may be the message itself or, in a file
+    /// with one line per operation, `[offset, message]`; both readings count as sent.
     fn sends(&mut self, json: &str) -> Vec<Message> {
         let steps: Vec<Vec<&RawValue>> = serde_json::from_str(json).unwrap_or_default();
         let mut sends = Vec::new();
@@ -212,7 +216,7 @@ impl Parser {
     }
 }
 
-/// The two halves of `[offset, value]`. A store that does not know the offset says null or -1.
+/// Splits `[offset, value]`. The offset is `None` if the store reported null or -1.
 fn with_offset(value: &RawValue) -> Option<(Option<u64>, &RawValue)> {
     let pair = Some(value.get()).filter(|json| json.starts_with('['))?;
     let (offset, value): (&RawValue, &RawValue) = serde_json::from_str(pair).ok()?;

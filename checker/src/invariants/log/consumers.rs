@@ -1,12 +1,12 @@
-//! Follows each consumer from poll to poll: it never goes back and skips no message.
+//! Checks that no consumer moves backwards or skips a message from one poll to the next.
 //!
-//! A consumer that subscribes gets its keys from the store, which may move them to others at any
-//! time. So only a consumer that assigns its own keys has a position between two polls. Each
-//! `assign` starts anywhere, or at the first message if it has `seek-to-beginning?`.
+//! A consumer that subscribes gets its keys from the store, which may rebalance them at any time.
+//! So only a consumer that assigns its own keys has a known position between polls. An `assign` may
+//! start at any offset, or starts at the first message if it has `seek-to-beginning?`.
 //!
-//! A poll in an aborted transaction may have advanced the consumer or not. The next poll may repeat
-//! its messages or continue after them. If its result is not recorded, it may have consumed any
-//! message whose send had begun.
+//! A poll in an aborted transaction may or may not have advanced the consumer, so the next poll may
+//! repeat its messages or continue after them. If its result was not recorded, it may have consumed
+//! any message whose send had been invoked.
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
@@ -15,49 +15,51 @@ use super::messages::{Messages, Slot};
 use super::{Checked, SEEK_TO_BEGINNING, breach};
 use crate::invariants::object::Act;
 
-/// What consumers have read, beyond the messages that they reported.
+/// Which parts of the log consumers may have read, beyond the messages that they reported.
 #[derive(Default)]
 pub(super) struct Coverage<'a> {
-    /// The begin and end of each poll whose result is unknown, by the keys that it may have read.
-    /// `None` is any key.
+    /// Invocation and completion times of the polls with unknown results, by the key that they may
+    /// have read. `None` stands for any key.
     pub(super) unknown_polls: FxHashMap<Option<Key>, Vec<(i64, i64)>>,
     /// For each key, the last read from the beginning.
     pub(super) started: FxHashMap<Key, FullRead<'a>>,
-    /// For each key, the last such read that ended with an empty poll.
+    /// For each key, the last read from the beginning that ended with an empty poll.
     pub(super) finished: FxHashMap<Key, FullRead<'a>>,
 }
 
-/// A read from the beginning.
+/// A series of polls that started at the beginning of the log.
 #[derive(Clone, Copy)]
 pub(super) struct FullRead<'a> {
     pub(super) assign: Act<'a>,
     pub(super) last_poll: Act<'a>,
 }
 
-/// A consumer since its last `assign`.
+/// The state of a consumer since its last `assign`.
 struct Consumer<'a> {
     assign: Act<'a>,
     keys: FxHashSet<Key>,
     is_from_beginning: bool,
     positions: FxHashMap<Key, Position>,
-    /// Its last poll with an unknown result.
+    /// The last poll with an unknown result.
     unknown_poll: Option<Act<'a>>,
-    /// Its last successful poll, and whether that shows that it has seen all there is.
+    /// The last successful poll, and whether it shows that the consumer reached the end of the log.
     last_poll: Option<(Act<'a>, bool)>,
 }
 
 #[derive(Default)]
 struct Position {
-    /// The last offset of a successful poll, and that operation.
+    /// The last successfully polled offset, and the index of that poll.
     last: Option<(u64, usize)>,
-    /// The offsets that aborted polls showed since.
+    /// The offsets that aborted polls have returned since `last`.
     aborted: FxHashSet<u64>,
 }
 
+/// Replays every consumer's polls and returns which parts of the log they covered.
+///
 /// # Errors
-/// If a consumer goes back or skips a message.
+/// Returns a violation if a consumer moves backwards or skips a message.
 pub(super) fn check<'a>(calls: &Calls<'a>, messages: &Messages<'_>) -> Checked<Coverage<'a>> {
-    // Where clients use transactions, a lone poll may be one, too.
+    // If clients use transactions, a standalone poll may be a transaction too.
     let has_transactions = calls.all.iter().any(|call| call.act.f == "txn");
     let mut consumers: FxHashMap<u64, Consumer<'a>> = FxHashMap::default();
     let mut coverage = Coverage::default();
@@ -133,7 +135,7 @@ impl<'a> Consumer<'a> {
         }
     }
 
-    /// A consumer of whose position nothing is known before this operation.
+    /// Creates a consumer whose position before the operation `first` is unknown.
     fn unassigned(first: Act<'a>) -> Consumer<'a> {
         Consumer {
             assign: first,
@@ -228,7 +230,8 @@ impl<'a> Consumer<'a> {
         }))
     }
 
-    /// The operations that prove a wrong step. Within one poll the `assign` does not matter.
+    /// Returns the operations that prove a skip or rewind. The `assign` is omitted if both offsets
+    /// come from the same poll.
     fn proof(&self, source: Option<usize>, previous_poll: usize, poll: usize) -> Vec<usize> {
         let assign = (previous_poll != poll).then_some(self.assign.place);
         source.into_iter().chain(assign).chain([previous_poll, poll]).collect()

@@ -1,5 +1,5 @@
-//! Cycles of write-read edges (G1c): committed transactions, each of which polled a message that
-//! the next one sent. Read committed forbids them.
+//! Finds cycles of wr edges (Adya's G1c): committed transactions, each of which polled a message
+//! that the next one sent. Read committed forbids such cycles.
 
 use std::collections::VecDeque;
 
@@ -9,14 +9,16 @@ use super::calls::{Calls, Message};
 use super::messages::Messages;
 use super::{Checked, breach};
 
-/// Most edges of a cycle that are spelled out.
+/// Maximum number of a cycle's edges that the explanation lists.
 const EDGES_SHOWN_MAX: usize = 10;
 
-/// For each transaction, the transactions whose messages it polled, with one such message.
+/// Adjacency list of wr edges: for each transaction, the senders of the messages that it polled.
 type Graph = Vec<Vec<(usize, Message)>>;
 
+/// Checks that the wr edges between committed transactions are acyclic.
+///
 /// # Errors
-/// If there is a cycle.
+/// Returns a G1c violation if there is a cycle.
 pub(super) fn check(calls: &Calls<'_>, messages: &Messages<'_>) -> Checked<()> {
     // Only an operation that both sends and polls can be on a cycle.
     let transactions: Vec<_> = (calls.all.iter())
@@ -61,7 +63,7 @@ pub(super) fn check(calls: &Calls<'_>, messages: &Messages<'_>) -> Checked<()> {
     }))
 }
 
-/// A depth-first search without recursion.
+/// Returns a node that lies on a cycle, using an iterative depth-first search.
 fn node_on_cycle(graph: &Graph) -> Option<usize> {
     let mut next_edge = vec![0; graph.len()];
     let mut is_on_path = vec![false; graph.len()];
@@ -83,7 +85,8 @@ fn node_on_cycle(graph: &Graph) -> Option<usize> {
     None
 }
 
-/// The nodes of the shortest cycle through `start`, each with the message of its outgoing edge.
+/// Returns the nodes of the shortest cycle through `start`, each with the message of its outgoing
+/// edge.
 fn shortest_cycle(graph: &Graph, start: usize) -> Vec<(usize, Message)> {
     let mut reached_by: Vec<Option<(usize, Message)>> = vec![None; graph.len()];
     let mut queue = VecDeque::from([start]);

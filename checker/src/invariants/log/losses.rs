@@ -1,4 +1,4 @@
-//! Acknowledged messages that nobody polled: lost, or only late.
+//! Decides whether acknowledged messages that were never polled are lost or only delayed.
 //!
 //! | the message is | verdict |
 //! |---|---|
@@ -19,14 +19,14 @@ use crate::invariants::breach::counted;
 use crate::invariants::object::Act;
 use crate::invariants::{Breach, Ruling};
 
-/// An acknowledged message that no poll showed.
+/// An acknowledged message that no poll returned.
 pub(super) struct Unpolled<'a> {
     send: Act<'a>,
     message: Message,
     offset: Option<u64>,
 }
 
-/// All of them, in the order of their sends.
+/// Returns the acknowledged messages that no poll returned, in send order.
 pub(super) fn unpolled<'a>(calls: &Calls<'a>, messages: &Messages<'_>) -> Vec<Unpolled<'a>> {
     let mut unpolled = Vec::new();
     for call in &calls.all {
@@ -102,7 +102,7 @@ fn missing_at_the_end(
     })
 }
 
-/// The first message that nobody polled, between two of its key that were polled.
+/// Finds the first unpolled message that lies between two polled messages of the same key.
 fn between_polled(
     calls: &Calls<'_>,
     messages: &Messages<'_>,
@@ -142,7 +142,8 @@ fn between_polled(
     None
 }
 
-/// Polls with unknown results by key, sorted by their begin, each with the latest end so far.
+/// Intervals of the polls with unknown results, by key and sorted by invocation time. Each end time
+/// is the running maximum, for binary search.
 struct UnknownPolls(FxHashMap<Option<Key>, Vec<(i64, i64)>>);
 
 impl UnknownPolls {
@@ -157,7 +158,8 @@ impl UnknownPolls {
         UnknownPolls(by_key)
     }
 
-    /// Whether one that may have read this key was open at some moment between these two.
+    /// Returns whether a poll that may have read `key` overlaps the interval from `from_ns` to
+    /// `to_ns`.
     fn any_during(&self, key: Key, from_ns: i64, to_ns: i64) -> bool {
         [Some(key), None].iter().filter_map(|key| self.0.get(key)).any(|polls| {
             let begun = polls.partition_point(|(began_ns, _)| *began_ns <= to_ns);

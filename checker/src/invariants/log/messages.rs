@@ -1,4 +1,5 @@
-//! Which message is at which offset, by all acknowledged sends and successful polls.
+//! Maps offsets to messages, using all acknowledged sends and successful polls, and checks that
+//! they agree.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -10,46 +11,49 @@ use super::calls::{Calls, Key, Message, Step};
 use super::{Checked, breach};
 use crate::invariants::object::Act;
 
-/// What is known about one message.
+/// The sends, offsets and polls recorded for one message.
 pub(super) struct Facts<'a> {
-    /// Its first send that may have happened, or else its first send.
+    /// The earliest send that did not fail, or else the first failed send.
     pub(super) sender: Act<'a>,
-    /// How many of its sends may have happened.
+    /// Number of sends of the message that did not fail.
     pub(super) sends: usize,
-    /// At how many offsets it is.
+    /// Number of offsets at which the message appears.
     copies: usize,
-    /// The first of these.
+    /// The first offset at which the message was seen.
     first_offset: u64,
-    /// Whether any poll showed it, even one that was aborted.
+    /// Whether any poll returned the message, even an aborted one.
     pub(super) is_polled: bool,
 }
 
-/// What is at one offset.
+/// The message at one offset of a key.
 pub(super) struct Slot {
     pub(super) message: Message,
-    /// The first operation that shows it there.
+    /// Index of the first operation that saw the message at this offset.
     pub(super) source: usize,
-    /// When the first successful poll of it returned.
+    /// Completion time of the earliest successful poll of this offset.
     pub(super) polled_ns: Option<i64>,
-    /// Whether any poll showed it, even one that was aborted.
+    /// Whether any poll returned the message at this offset, even an aborted one.
     pub(super) is_polled: bool,
 }
 
-/// All messages of a log.
+/// All messages of a log, indexed by message and by offset.
 pub(super) struct Messages<'a> {
-    /// Has every message that is at an offset.
+    /// Includes every message in `by_offset`.
     pub(super) facts: FxHashMap<Message, Facts<'a>>,
     pub(super) slots: BTreeMap<(Key, u64), Slot>,
 }
 
 impl<'a> Messages<'a> {
+    /// Indexes the messages of all sends and polls.
+    ///
     /// # Errors
-    /// If a poll shows what was never sent, or operations disagree about an offset.
+    /// Returns a violation if a polled message was never sent, or operations disagree about an
+    /// offset.
     pub(super) fn index(calls: &Calls<'a>) -> Checked<Messages<'a>> {
         let mut messages = Messages { facts: FxHashMap::default(), slots: BTreeMap::new() };
         for call in &calls.all {
             let answered = call.acknowledged().map(|(message, _)| message);
-            // A file may have the value in the completion alone.
+            // Some files record the value only in the completion.
             let only_answered = answered.filter(|message| !call.sends.contains(message));
             for message in call.sends.iter().copied().chain(only_answered) {
                 messages.record_send(call.act, message);
@@ -81,13 +85,13 @@ impl<'a> Messages<'a> {
         Ok(messages)
     }
 
-    /// The messages of a key at these offsets.
+    /// Returns the messages of `key` within a range of offsets.
     pub(super) fn at(&self, key: Key, offsets: Range<u64>) -> impl Iterator<Item = (u64, &Slot)> {
         let slots = self.slots.range((key, offsets.start)..(key, offsets.end));
         slots.map(|((_, offset), slot)| (*offset, slot))
     }
 
-    /// The earliest moment at which a message at an offset can have been in the log.
+    /// Returns the earliest time at which this message can have entered the log.
     pub(super) fn sent_ns(&self, slot: &Slot) -> i64 {
         self.facts[&slot.message].sender.began_ns
     }
@@ -186,8 +190,10 @@ impl<'a> Messages<'a> {
     }
 }
 
+/// Checks that each producer's offsets increase per key.
+///
 /// # Errors
-/// If a producer's acknowledged send to a key has a lower offset than its previous one.
+/// Returns a violation if an acknowledged send has a lower offset than the producer's previous one.
 pub(super) fn check_producers(calls: &Calls<'_>) -> Checked<()> {
     let mut latest: FxHashMap<(u64, Key), (u64, Message, usize)> = FxHashMap::default();
     for call in &calls.all {

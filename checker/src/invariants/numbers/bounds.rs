@@ -1,16 +1,16 @@
-//! What a counter can have held when an addition took effect.
+//! Computes the range of values that a counter can have had when an addition took effect.
 
 use super::super::Exhibit;
 use super::super::object::Act;
 use super::Addition;
 
-/// What was added and taken away, up to each moment.
+/// Running totals of the additions that were invoked, and of those that completed, by each time.
 pub(super) struct Bounds {
     begun: Sums,
     ended: Sums,
 }
 
-/// By time: the sums of what was taken away and of what was added until then.
+/// Prefix sums over time: `(time_ns, [sum of negative amounts, sum of positive amounts])`.
 struct Sums(Vec<(i64, [i128; 2])>);
 
 impl Bounds {
@@ -21,8 +21,8 @@ impl Bounds {
         Bounds { begun: sums(|act| act.began_ns), ended: sums(|act| act.ended_ns) }
     }
 
-    /// Whether the number that an addition returned can be the value after it, or before it. One
-    /// that returned none says nothing.
+    /// Returns whether the addition's result can be the counter's value after it (or before it, if
+    /// `after` is false). An addition without a result always passes.
     pub(super) fn allow(&self, addition: &Addition<'_>, after: bool) -> bool {
         let Some(number) = addition.returned else { return true };
         let own = i128::from(addition.amount);
@@ -54,7 +54,7 @@ impl Sums {
         Sums(sums)
     }
 
-    /// Up to a moment, or also at it.
+    /// Returns the sums of the amounts before `time_ns`, or up to and including it if `inclusive`.
     fn until(&self, time_ns: i64, also_then: bool) -> [i128; 2] {
         let count =
             self.0.partition_point(
@@ -66,8 +66,8 @@ impl Sums {
     }
 }
 
-/// All other additions that had begun by the end of these two. Those that were over before the two,
-/// or between them, stand together as one.
+/// Returns witnesses for all other additions invoked by the time both of `pair` completed. Those
+/// that lie wholly before the pair are merged into one sum, as are those wholly between the two.
 pub(super) fn others(additions: &[Addition<'_>], named: [&Act<'_>; 2]) -> Vec<Exhibit> {
     let [first, second] =
         if named[0].began_ns <= named[1].began_ns { named } else { [named[1], named[0]] };

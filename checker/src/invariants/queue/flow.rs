@@ -1,69 +1,70 @@
-//! What went into a queue and came out of it, element by element.
+//! Collects the enqueues and dequeues of a queue, grouped by element.
 
 use rustc_hash::FxHashMap;
 
 use super::super::object::{Act, Object};
 use crate::model::Value;
 
-/// What Jepsen's clients answer to a drain whose elements they record as dequeues of their own.
+/// The result of a Jepsen drain whose elements are recorded as separate dequeues.
 const EXHAUSTED: [&str; 2] = [":exhausted", "exhausted"];
 
-/// Whether this says that a queue had no element.
+/// Returns whether an error or result says that the queue was empty.
 fn says_empty(text: &str) -> bool {
     let text = text.to_lowercase();
     ["empty", "exhausted"].into_iter().any(|word| text.contains(word))
 }
 
-/// One element on its way in or out.
+/// The enqueue or dequeue of one element.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Move {
-    /// Its place in [`Flow::elements`].
+    /// Index into [`QueueFlow::elements`].
     pub(super) element: u32,
     pub(super) began_ns: i64,
     pub(super) ended_ns: i64,
-    /// The place of its operation in the history.
+    /// Index of the operation in the history.
     pub(super) place: usize,
 }
 
-/// All of them.
+/// All enqueues and dequeues of one queue.
 #[derive(Default)]
 pub(super) struct Flow {
-    /// The different elements.
+    /// The distinct elements.
     pub(super) elements: Vec<Value>,
-    /// By element, then by when they began.
+    /// Sorted by element, then by invocation time.
     pub(super) ins: Vec<Move>,
-    /// By element, then by when they had ended.
+    /// Sorted by element, then by completion time.
     pub(super) outs: Vec<Move>,
-    /// How many elements dequeues of unknown outcome may hold.
+    /// Number of indeterminate dequeues, each of which may have removed one element.
     pub(super) hidden: usize,
-    /// Whether a drain of unknown outcome may hold any number.
+    /// Whether an indeterminate drain may have removed any number of elements.
     pub(super) hides_all: bool,
-    /// The successful drain that began last.
+    /// The successful drain that was invoked last.
     pub(super) last_drain: Option<Drain>,
-    /// The dequeue that began last of those that succeeded or found the queue empty.
+    /// The last-invoked dequeue that succeeded or found the queue empty.
     pub(super) last_look: Option<Look>,
-    /// The line of a drain that does not say what it took.
+    /// Line of a drain that does not list the elements that it removed.
     pub(super) silent_line: Option<u64>,
 }
 
-/// A dequeue that says what was there.
+/// A dequeue that returned an element or found the queue empty.
 #[derive(Clone, Copy)]
 pub(super) struct Look {
     pub(super) place: usize,
     pub(super) began_ns: i64,
-    /// What it took.
+    /// The dequeued element, or `None` if the queue was empty.
     pub(super) element: Option<u32>,
 }
 
-/// A drain that succeeded.
 pub(super) struct Drain {
     pub(super) place: usize,
     pub(super) began_ns: i64,
 }
 
 impl Flow {
+    /// Collects the enqueues, dequeues and drains of `object`.
+    ///
     /// # Errors
-    /// The reason why the object cannot be judged: a value is not one of a queue.
+    /// Returns the reason for an unknown verdict if a value is not valid for a queue.
     pub(super) fn of(object: &Object<'_>) -> Result<Flow, String> {
         let mut flow = Flow::default();
         let mut numbers: FxHashMap<Value, u32> = FxHashMap::default();
@@ -78,7 +79,7 @@ impl Flow {
                 }
             };
             match (act.f, act.is_ok()) {
-                // Null is what an empty queue answers, and cannot be told from an element.
+                // An empty queue returns null, so a null element would be ambiguous.
                 ("enqueue", _) if act.argument() == Value::Null => return Err(act.doubt()),
                 ("enqueue", _) => flow.ins.push(moved(act.argument())),
                 ("dequeue", true) => {
@@ -98,7 +99,7 @@ impl Flow {
                 (_, false) => flow.hides_all = true,
             }
         }
-        // Some clients answer "empty" with a failure.
+        // Some clients report an empty queue as a failure.
         for act in object.with_failed().filter(|act| act.f == "dequeue" && act.is_failed()) {
             let is_empty = act.error().is_some_and(says_empty) || says_empty(&act.seen_json());
             if is_empty && flow.last_look.is_none_or(|last| last.began_ns < act.began_ns) {
@@ -115,7 +116,7 @@ impl Flow {
         Ok(flow)
     }
 
-    /// What a successful drain took.
+    /// Records a successful drain and returns the elements that it removed.
     fn drained(&mut self, drain: &Act<'_>) -> Result<Vec<Value>, String> {
         let last = self.last_drain.as_ref().map(|last| last.began_ns);
         if last.is_none_or(|last_ns| last_ns < drain.began_ns) {
@@ -133,7 +134,7 @@ impl Flow {
         }
     }
 
-    /// Of each element what went in and what came out.
+    /// Returns the enqueues and dequeues of each element in turn.
     pub(super) fn by_element(&self) -> impl Iterator<Item = (&[Move], &[Move])> {
         let (mut ins, mut outs) = (&self.ins[..], &self.outs[..]);
         let elements = 0..self.elements.len() as u32;
@@ -141,7 +142,7 @@ impl Flow {
     }
 }
 
-/// The moves of an element, which come first.
+/// Splits the leading moves of `element` off `moves` and returns them.
 fn split_off<'a>(moves: &mut &'a [Move], element: u32) -> &'a [Move] {
     let (own, rest) = moves.split_at(moves.iter().take_while(|one| one.element == element).count());
     *moves = rest;

@@ -1,24 +1,23 @@
-//! Queues whose elements may come out in any order: `enqueue`, `dequeue`, and `drain`, which takes
-//! everything out and returns it as a list.
+//! Checks queues without a linearizability search. The operations are `enqueue`, `dequeue` and
+//! `drain`, which removes all elements and returns them as a list.
 //!
-//! **Too often.** An element that came out must have gone in before, once for each time. Sorted by
-//! time this is exact: the n-th dequeue of an element to return needs n enqueues of it that had
-//! begun by then. An enqueue of unknown outcome may have gone in, a failed one did not.
-//! `total-queue` allows an element to come out again, as a queue does that delivers at least once.
+//! **Duplicates.** Each dequeue of an element needs its own enqueue. With operations sorted by
+//! time, the test is exact: the n-th dequeue of an element to complete needs n enqueues of it
+//! invoked by then. An indeterminate enqueue counts, a failed one does not. `total-queue` allows
+//! duplicates, as in at-least-once delivery.
 //!
-//! **Lost.** An element is due if its enqueue had returned before a successful drain began. It is
-//! lost if it never comes out, neither before nor after that drain. A dequeue of unknown outcome
-//! may hold one element, a drain of unknown outcome any number, so only what exceeds them is lost.
-//! `total-queue` takes a history without any drain as emptied by its end, as Jepsen does: who
-//! names that model says so. Somebody must have looked: without a dequeue nothing is lost, and where
-//! each found it empty, only what was there before the last of them.
+//! **Losses.** An element is due if its enqueue completed before a successful drain was invoked,
+//! and lost if it is never dequeued, before or after that drain. An indeterminate dequeue may have
+//! removed one element and an indeterminate drain any number, so only the excess counts as lost.
+//! Like Jepsen, `total-queue` assumes that a history without a drain ends with an empty queue. Even
+//! so, nothing is lost if there is no dequeue, and if every dequeue found the queue empty, only
+//! elements enqueued before the last of them are due.
 //!
-//! **Overtaken.** `ordered-queue` also asks that elements come out in the order in which they went in
-//! ([`order`]).
+//! **Order.** `ordered-queue` also requires FIFO order ([`order`]).
 //!
-//! **Empty answers prove nothing else.** Real queues answer "empty" while another consumer holds
-//! what is left, or when a poll times out. Only a drain promises to be complete. `queue` is the
-//! model that promises more.
+//! **Empty results prove nothing else.** Real queues report "empty" while another consumer holds
+//! the remaining elements, or when a poll times out. Only a drain must be complete. The `queue`
+//! model is stricter.
 
 mod flow;
 mod order;
@@ -102,8 +101,8 @@ fn judge(object: &Object<'_>, kind: Kind) -> Ruling {
     Ok(Some(told::lost(object, &flow, &missing)))
 }
 
-/// The element that was the first to come out more often than it had gone in: the enqueues of it
-/// that had begun by then, and its dequeues.
+/// Finds the first element to be dequeued more often than it was enqueued. Returns its enqueues
+/// invoked by then, and its dequeues up to the excess one.
 fn first_excess(flow: &Flow, kind: Kind) -> Option<(&[Move], &[Move])> {
     let excess = |(ins, outs): (&'_ [Move], &'_ [Move])| {
         let checked = if kind == Kind::Total { outs.len().min(1) } else { outs.len() };
@@ -116,9 +115,8 @@ fn first_excess(flow: &Flow, kind: Kind) -> Option<(&[Move], &[Move])> {
     found.min_by_key(|(_, outs)| outs.last().map(|last| (last.ended_ns, last.place)))
 }
 
-/// The enqueues of one element that had returned before a moment and that no dequeue accounts for:
-/// as few as possible. The later an enqueue began, the fewer dequeues can be its own, so the latest
-/// chooses first.
+/// Returns the fewest enqueues of one element that completed before `due_until_ns` and match no
+/// dequeue. Later enqueues can match fewer dequeues, so they are matched first.
 fn missing(ins: &[Move], outs: &[Move], due_until_ns: i64) -> Vec<Move> {
     let mut outs = outs.iter().rev().peekable();
     let due = ins.iter().rev().filter(|enqueue| enqueue.ended_ns < due_until_ns);
@@ -127,7 +125,7 @@ fn missing(ins: &[Move], outs: &[Move], due_until_ns: i64) -> Vec<Move> {
         .collect()
 }
 
-/// How many elements came out more often than they went in.
+/// Counts the elements that were dequeued more often than they were enqueued.
 fn repeated(object: &Object<'_>) -> usize {
     let flow = Flow::of(object).unwrap_or_default();
     flow.by_element().filter(|(ins, outs)| outs.len() > ins.len()).count()

@@ -1,23 +1,23 @@
-//! Elements that overtake others: of two, of which one had gone in before the other began to, the
-//! second came out before the first began to come out.
+//! Finds FIFO violations: the enqueue of one element completed before that of a second was invoked,
+//! yet the second's dequeue completed before the first's was invoked.
 //!
-//! For a queue that is never found empty this is exactly what first in, first out forbids
-//! (Henzinger, Sezgin and Vafeiadis, "Aspect-oriented linearizability proofs", 2013). Elements that
-//! one drain takes out came out together, and are not compared.
+//! For a queue that is never found empty, this is exactly what FIFO order forbids (Henzinger,
+//! Sezgin and Vafeiadis, "Aspect-oriented linearizability proofs", 2013). Elements removed by the
+//! same drain are not compared.
 
 use super::flow::{Flow, Move};
 use crate::sorting::LightSort as _;
 
-/// How an element went in, and how it came out.
+/// The enqueue and the dequeue of one element.
 #[derive(Clone, Copy)]
 pub(super) struct Way {
     pub(super) entry: Move,
     pub(super) exit: Move,
 }
 
-/// An element and one that overtook it.
+/// Returns an element and a later one that overtook it, if there is such a pair.
 pub(super) fn overtaken(flow: &Flow) -> Option<(Way, Way)> {
-    // Of an element that went in twice nobody knows which came out.
+    // Skip elements enqueued twice: it is unknown which copy was dequeued.
     let ways = flow.by_element().filter_map(|(ins, outs)| match (ins, outs) {
         ([entry], [exit]) => Some(Way { entry: *entry, exit: *exit }),
         _ => None,
@@ -27,7 +27,7 @@ pub(super) fn overtaken(flow: &Flow) -> Option<(Way, Way)> {
     by_entry.light_sort_by_key(|way| (way.entry.ended_ns, way.entry.place));
     by_begin.light_sort_by_key(|way| (way.entry.began_ns, way.entry.place));
     let mut earlier = by_entry.into_iter().peekable();
-    // Of those that had gone in before: the one that came out last.
+    // Among the elements enqueued earlier, the one that was dequeued last.
     let mut last: Option<Way> = None;
     for way in by_begin {
         while let Some(before) = earlier.next_if(|it| it.entry.ended_ns < way.entry.began_ns) {

@@ -1,4 +1,4 @@
-//! The violations of a queue in words.
+//! Builds the explanations and witnesses of queue violations.
 
 use super::super::breach::{Words, counted, shown};
 use super::super::object::Object;
@@ -6,10 +6,11 @@ use super::super::{Breach, Exhibit};
 use super::flow::{Flow, Move};
 use super::order::Way;
 
-/// Lost elements that a witness lists.
+/// Maximum number of lost elements that a witness lists.
 const LISTED_MAX: usize = 5;
 
-/// The last of `outs` came out although only `ins` had begun to go in.
+/// Builds the violation for the last of `dequeues`, which completed when only `enqueues` had been
+/// invoked.
 pub(super) fn too_often(object: &Object<'_>, flow: &Flow, ins: &[Move], outs: &[Move]) -> Breach {
     let last = outs[outs.len() - 1];
     let value = &flow.elements[last.element as usize];
@@ -75,7 +76,7 @@ pub(super) fn too_often(object: &Object<'_>, flow: &Flow, ins: &[Move], outs: &[
     }
 }
 
-/// `faster` went in after `element`, and came out before it.
+/// Builds the violation for `overtaker`, which was enqueued after `element` but dequeued before it.
 pub(super) fn overtaken(object: &Object<'_>, flow: &Flow, element: Way, faster: Way) -> Breach {
     let name = |way: Way| shown(&flow.elements[way.entry.element as usize]);
     let places = [element.entry, faster.entry, faster.exit, element.exit].map(|step| step.place);
@@ -105,11 +106,11 @@ pub(super) fn overtaken(object: &Object<'_>, flow: &Flow, element: Way, faster: 
     }
 }
 
-/// `missing` are the enqueues of all elements that never came out: more than dequeues of unknown
-/// outcome can hold.
+/// Builds the violation for lost elements. `missing` holds the enqueues of all elements that were
+/// never dequeued, which are more than indeterminate dequeues can explain.
 pub(super) fn lost(object: &Object<'_>, flow: &Flow, missing: &[Move]) -> Breach {
-    // Any of them may be the one that such a dequeue holds, so one more than there are of these
-    // proves the loss.
+    // An indeterminate dequeue may have removed any of the missing elements, so proving a loss
+    // takes one more element than there are such dequeues.
     let listed = &missing[..missing.len().min(flow.hidden + 1).min(LISTED_MAX)];
     let drain = flow.last_drain.as_ref().map(|drain| drain.place);
     let places: Vec<usize> = listed.iter().map(|enqueue| enqueue.place).chain(drain).collect();
@@ -163,8 +164,8 @@ pub(super) fn lost(object: &Object<'_>, flow: &Flow, missing: &[Move]) -> Breach
     }
 }
 
-/// Somebody took elements out: the last dequeue, with all that became of its element. What is among
-/// the lost ones is there already.
+/// Returns witnesses that the queue was consumed: the last dequeue and every operation on its
+/// element, except those already in `lost`.
 fn look(flow: &Flow, lost: &[usize]) -> Vec<usize> {
     let Some(look) = flow.last_look else { return Vec::new() };
     let moves = flow.ins.iter().chain(&flow.outs);
@@ -176,7 +177,7 @@ fn look(flow: &Flow, lost: &[usize]) -> Vec<usize> {
     places
 }
 
-/// Of a drain only the elements that matter, of anything else all.
+/// Creates a witness that shows only `elements` for a drain, and the full result otherwise.
 fn exhibit(object: &Object<'_>, place: usize, elements: &[String]) -> Exhibit {
     match object.history.function(&object.history.operations[place]) {
         "drain" => Exhibit::with_items(place, elements),

@@ -1,4 +1,4 @@
-//! Money that stays the same.
+//! Tests the bank invariant: transfers keep the total balance constant.
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -48,7 +48,7 @@ fn an_account_has_a_balance() {
 #[test]
 fn different_accounts_with_one_total_prove_nothing() {
     insta::assert_snapshot!(said(Bank, "read null 0 1 {\"a\":100}\nread null 2 3 {\"a\":90,\"b\":10}"), @"unknown: the bank could not be checked: the reads on lines 2 and 4 returned the same total but different sets of accounts; an account may have been opened or closed between them");
-    // Nor does a read that says nothing, or one that failed.
+    // Reads that return null, fail or are indeterminate prove nothing either.
     check(
         Bank,
         "read null 0 1 [5,5]\nread null 2 3 null\nread null 2 3 fail\nread null 2 - -",
@@ -70,12 +70,12 @@ fn balances_may_stand_in_rows_and_be_text() {
         let less = then.replacen('5', "3", 1);
         check(Bank, &format!("read null 0 1 {first}\nread null 2 3 {less}"), Verdict::Invalid);
     }
-    // Of two numbers nobody knows which is the balance.
+    // With two numbers in a row, the balance is ambiguous.
     check(Bank, r#"read null 0 1 [{"n":1,"v":6},{"n":2,"v":4}]"#, Verdict::Unknown);
 }
 
-/// A bank whose transfers are atomic keeps its rule, whatever their outcomes; a transfer that is
-/// half seen breaks it.
+/// Atomic transfers keep the total constant whatever their outcomes; a read of a half-applied
+/// transfer violates the invariant.
 #[test]
 fn a_half_transfer_is_found() {
     let mut chance = ChaCha8Rng::seed_from_u64(3);

@@ -1,8 +1,8 @@
-//! The oracle: tries every order of a small history.
+//! A brute-force oracle that tries every order of a small history.
 
 use crate::history::History;
 
-/// One operation: its process, function, argument, times, and what it saw.
+/// An operation of a small test history, in the form that the brute-force oracle uses.
 #[derive(Debug, Clone)]
 pub(super) struct Op {
     pub(super) process: u64,
@@ -20,7 +20,7 @@ impl Op {
     }
 }
 
-/// The history of these operations. No process may have two open at once.
+/// Builds a history from `ops`. No process may have two operations pending at once.
 pub(super) fn history(ops: &[Op]) -> History {
     let mut lines: Vec<(u64, bool, String)> = Vec::new();
     for op in ops {
@@ -44,8 +44,8 @@ pub(super) fn history(ops: &[Op]) -> History {
     History::read(lines.join("\n").as_bytes()).expect("a history")
 }
 
-/// Whether the operations can have taken effect one after the other, each between its two times. One
-/// of unknown outcome may be left out.
+/// Returns whether `ops` are linearizable from `state` under the transition function `step`.
+/// Operations of unknown outcome may be omitted.
 pub(super) fn has_order<S: Clone>(
     ops: &[Op],
     state: &S,

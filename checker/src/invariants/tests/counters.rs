@@ -1,4 +1,4 @@
-//! Counters that are right at the end, and the numbers that additions return.
+//! Tests eventually consistent counters, and counters whose additions return a value.
 
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -12,7 +12,7 @@ use crate::linearizability::{Options, check_objects};
 use crate::model::ModelChoice::{Counter, TolerantCounter};
 use crate::verdict::Verdict;
 
-/// Additions of these amounts, each by a process of its own.
+/// Generates five additions with amounts chosen from `amounts`, each by its own process.
 fn additions(chance: &mut ChaCha8Rng, amounts: &[i64]) -> Vec<Op> {
     let of = |process| {
         let began = chance.random_range(0..12);
@@ -40,7 +40,7 @@ fn the_last_read_is_a_sum_of_the_additions() {
         let seen = chance.random_range(-3..12).to_string();
         ops.push(Op { seen, ..Op::new(8, "read", last, Some(last)) });
         let holds = has_order(&ops, &0, &step);
-        // What was read before does not matter.
+        // Earlier reads are ignored.
         ops.push(Op { seen: "77".to_owned(), ..Op::new(9, "read", 0, Some(9)) });
         let expected = if holds { Verdict::Valid } else { Verdict::Invalid };
         assert_eq!(verdict(&history(&ops), TolerantCounter), expected, "{ops:#?}");
@@ -49,7 +49,8 @@ fn the_last_read_is_a_sum_of_the_additions() {
     assert!(count.iter().all(|&count| count > rounds(450)), "{count:?}");
 }
 
-/// What contradicts itself has no order, whichever value the additions return.
+/// A history with contradictory results has no linearization, whether additions return the old or
+/// the new value.
 #[test]
 fn numbers_that_no_counter_gives_prove_a_violation() {
     let mut chance = ChaCha8Rng::seed_from_u64(35);

@@ -1,4 +1,4 @@
-//! Counters and sets with several reads, some of them marked as final, against brute force.
+//! Tests counters and sets with several reads, some marked as final, against brute force.
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -11,7 +11,7 @@ use crate::history::testing::rounds;
 use crate::model::ModelChoice;
 use crate::verdict::Verdict;
 
-/// The history of these operations, each with more fields for its completion.
+/// Builds a history from operations, each paired with extra JSON fields for its completion.
 fn history(ops: &[(Op, &str)]) -> History {
     let mut lines: Vec<(u64, String)> = Vec::new();
     for (Op { process, f, argument, began, ended, seen }, more) in ops {
@@ -27,7 +27,8 @@ fn history(ops: &[(Op, &str)]) -> History {
     read(text.as_bytes(), &ReadOptions::default()).unwrap().history
 }
 
-/// Adds 1, 2 and 4. The state is the bits that were added; `show` says how a read spells them.
+/// Compares the checker with brute force on histories that add 1, 2 and 4. The state is the bit set
+/// of applied additions, and `format_state` renders it as the result of a read.
 fn compare(model: ModelChoice, add: &'static str, show: fn(u8) -> String) {
     const MARKS: [(&str, bool); 4] = [
         ("", false),
@@ -52,7 +53,7 @@ fn compare(model: ModelChoice, add: &'static str, show: fn(u8) -> String) {
         let mut holds = true;
         for process in 3..6 {
             let bits = if chance.random_ratio(1, 2) { 7 } else { chance.random_range(0..8) };
-            // All overlap, so none must hold what another one has shown.
+            // All reads overlap, so none has to include what another one returned.
             let read = Op { seen: show(bits), ..Op::new(process, "read", 12, Some(30 + process)) };
             let (mark, is_final) = MARKS[chance.random_range(0..4)];
             if is_final || process == 5 {

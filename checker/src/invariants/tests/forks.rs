@@ -1,4 +1,4 @@
-//! Writes that all reads see in one order, and those that fork.
+//! Tests the long-fork check: all reads must observe writes in the same order.
 
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
@@ -10,7 +10,7 @@ use crate::verdict::Verdict;
 
 const WRITES: &str = "txn [[\"w\",1,1]] 0 1 [[\"w\",1,1]]\ntxn [[\"w\",2,1]] 0 1 [[\"w\",2,1]]\n";
 
-/// A read of the first keys, of which it saw these; in any order.
+/// Builds a row that reads keys 1 to `n_keys` in random order and finds the keys in `seen` written.
 fn read(n_keys: u32, seen: &[u32], chance: &mut ChaCha8Rng) -> String {
     let mut steps: Vec<String> = (1..=n_keys)
         .map(|key| format!("[\"r\",{key},{}]", if seen.contains(&key) { "1" } else { "null" }))
@@ -29,7 +29,7 @@ fn two_reads_that_each_lack_a_write_are_a_fork() {
       this is a long fork: each key was written only once, so all reads must agree on which write came first
     ");
     check(LongFork, &format!("{WRITES}{one}{one}"), Verdict::Valid);
-    // Of another group, of unknown outcome, or failed.
+    // Reads of another key group or with an unknown outcome form no fork.
     check(
         LongFork,
         &format!(
@@ -43,7 +43,7 @@ fn two_reads_that_each_lack_a_write_are_a_fork() {
         &format!("{WRITES}{one}{}", other.replace("5 [[\"r\",2,1],[\"r\",1,null]]", "- -")),
         Verdict::Valid,
     );
-    // As EDN's importer writes keywords.
+    // The EDN importer writes keywords with a leading colon.
     let edn = format!("{WRITES}{one}{other}").replace("\"r\"", "\":r\"").replace("\"w\"", "\":w\"");
     check(LongFork, &edn, Verdict::Invalid);
 }
@@ -67,7 +67,7 @@ fn a_second_write_of_a_key_says_nothing() {
     }
 }
 
-/// A group has no fork exactly if some order of its writes has every read as a beginning.
+/// A key group has no fork exactly if every read observes a prefix of one order of its writes.
 #[test]
 fn agrees_with_trying_every_order() {
     let mut chance = ChaCha8Rng::seed_from_u64(4);

@@ -1,4 +1,4 @@
-//! Ids that are given once, and those that are not.
+//! Tests the unique-IDs invariant: a generator never returns the same ID twice.
 
 use std::collections::BTreeSet;
 

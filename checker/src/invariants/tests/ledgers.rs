@@ -1,4 +1,4 @@
-//! Ledgers against every order of small histories.
+//! Tests the ledger checker against every order of small histories.
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;

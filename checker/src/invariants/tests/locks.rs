@@ -1,4 +1,4 @@
-//! Locks: known answers, leases, and the comparison with linearizability.
+//! Tests the lock checker: known answers, leases, and agreement with the linearizability checker.
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -9,8 +9,8 @@ use crate::history::testing::rounds;
 use crate::model::ModelChoice::{Lock, Mutex};
 use crate::verdict::Verdict;
 
-/// A history of one lock from rows `process f invoked returned`, times in milliseconds. In place of
-/// a return `-` is an unknown outcome, and `9!` a refusal at 9.
+/// Builds the history of one lock from rows `process f invoked returned`, with times in
+/// milliseconds. As `returned`, `-` means an unknown outcome and `9!` a failure at 9 ms.
 fn history(rows: &str, lease_ms: Option<u64>) -> History {
     let mut lines: Vec<(u64, String)> = Vec::new();
     for row in rows.lines().map(str::trim).filter(|row| !row.is_empty()) {
@@ -58,12 +58,12 @@ fn two_clients_never_hold_a_lock_at_once() {
     check(&format!("{HELD} 2 acquire 5 7"), Verdict::Valid);
     check(&format!("{HELD} 2 acquire 2 5"), Verdict::Valid);
     check(&format!("{HELD} 2 acquire 2 4\n 2 release 6 7"), Verdict::Invalid);
-    // It may have ended with its lock, which the store then gave to the other one.
+    // Process 2 never releases, so it may have crashed and lost the lock to process 1.
     check(&format!("{HELD} 2 acquire 2 4"), Verdict::Valid);
     for harmless in ["2 acquire 2 4!", "2 acquire 2 -", "2 release 2 4"] {
         check(&format!("{HELD} {harmless}"), Verdict::Valid);
     }
-    // Whatever became of the release, it was on its way.
+    // A release that was invoked may have taken effect, whatever its outcome.
     check("1 acquire 0 1\n 1 release 2 -\n 2 acquire 3 4", Verdict::Valid);
     check("1 acquire 0 1\n 2 acquire 3 4", Verdict::Valid);
     let both = format!("{HELD} 2 acquire 2 4\n 2 release 6 7");
@@ -87,7 +87,7 @@ fn a_lock_that_ran_out_is_free() {
     assert_eq!(verdict_after(33), Verdict::Invalid);
 }
 
-/// Each client acquires and releases in turn; times are drawn.
+/// Generates rows in which each of three clients alternately acquires and releases at random times.
 fn drawn(chance: &mut ChaCha8Rng) -> String {
     let mut rows = String::new();
     for process in 1..=3 {

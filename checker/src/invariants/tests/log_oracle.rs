@@ -1,5 +1,5 @@
-//! Random logs, healthy and damaged, against an oracle that tries every position of every consumer
-//! and every commit order.
+//! Tests the log checker on random correct and corrupted histories, against an oracle that tries
+//! every position of every consumer and every commit order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,8 +14,8 @@ use crate::history::testing::rounds;
 use crate::model::ModelChoice;
 use crate::verdict::Verdict;
 
-/// An offset and a message. Operations run one after the other, on one key, and a message is the
-/// index of its send.
+/// An offset and a message. Operations run sequentially on one key, and each message is the index
+/// of the operation that sent it.
 type Record = (u64, usize);
 
 #[derive(Debug, Clone)]
@@ -28,11 +28,11 @@ enum Op {
         from_beginning: bool,
     },
     Poll(Vec<Record>),
-    /// With its result, if that is recorded.
+    /// A poll in an aborted transaction, with its result if that was recorded.
     AbortedPoll(Option<Vec<Record>>),
 }
 
-/// What a correct log and two clients do.
+/// Generates the operations of two clients on a correct log, each with its client index.
 fn healthy(chance: &mut ChaCha8Rng) -> Vec<(usize, Op)> {
     let (mut ops, mut log) = (Vec::new(), Vec::<Record>::new());
     let (mut positions, mut consumed) = ([None; 2], 0);
@@ -128,7 +128,8 @@ fn lines(ops: &[(usize, Op)]) -> Vec<Value> {
     lines
 }
 
-/// The one log that sends and polls agree on, in which each producer's messages are in order.
+/// Returns the log that the acknowledged sends define, or `None` if two share an offset or a
+/// producer's offsets do not increase.
 fn agreed_log(ops: &[(usize, Op)]) -> Option<Vec<Record>> {
     let (mut log, mut last) = (BTreeMap::new(), [None; 2]);
     for (index, (client, op)) in ops.iter().enumerate() {
@@ -140,7 +141,7 @@ fn agreed_log(ops: &[(usize, Op)]) -> Option<Vec<Record>> {
     Some(log.into_iter().collect())
 }
 
-/// Whether some positions of this consumer explain all its polls.
+/// Returns whether some sequence of positions in `log` explains all polls of `consumer`.
 fn has_positions(ops: &[(usize, Op)], consumer: usize, log: &[Record]) -> bool {
     let mut positions = BTreeSet::new();
     for (index, (_, op)) in ops.iter().enumerate().filter(|(_, op)| op.0 == consumer) {
@@ -169,7 +170,7 @@ fn has_positions(ops: &[(usize, Op)], consumer: usize, log: &[Record]) -> bool {
     true
 }
 
-/// What it means that nobody polled this record.
+/// Returns the verdict that follows from an acknowledged record that no consumer polled.
 fn of_unpolled(ops: &[(usize, Op)], (offset, sent): Record) -> Verdict {
     let polled = ops.iter().enumerate().flat_map(|(index, (_, op))| match op {
         Op::Poll(records) => records.iter().map(|record| (record.0, index)).collect(),
@@ -236,7 +237,8 @@ fn agrees_with_the_oracle_and_accuses_no_healthy_log() {
     assert!(count.len() == 3 && count.values().all(|&count| count > rounds(30)), "{count:?}");
 }
 
-/// Whether the transactions that are left can commit so that each follows those that it read.
+/// Returns whether the remaining transactions can commit so that each follows those that it read
+/// from.
 fn has_commit_order(reads: &[Vec<usize>], committed: &[usize]) -> bool {
     let mut left = (0..reads.len()).filter(|next| !committed.contains(next));
     committed.len() == reads.len()
@@ -254,7 +256,7 @@ fn transactions_are_valid_exactly_if_they_have_a_commit_order() {
         let size = chance.random_range(2..7);
         let mut read_by_one = |_| (0..size).filter(|_| chance.random_ratio(1, 4)).collect();
         let reads: Vec<Vec<usize>> = (0..size).map(&mut read_by_one).collect();
-        // All are concurrent, and each sends 7 to a key of its own.
+        // All transactions are concurrent, and each sends 7 to its own key.
         let line = |process: usize, time: u64, kind: &str, value: Value| json!({"time": time, "type": kind, "process": process, "f": "txn", "value": value});
         let invoke = |own| line(own, 0, "invoke", json!([["send", own, 7], ["poll"]]));
         let complete = |own: usize| {

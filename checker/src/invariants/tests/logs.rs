@@ -1,11 +1,12 @@
-//! Logs with offsets, one case for each thing that can go wrong.
+//! Tests the checker of Kafka-style logs with one case per anomaly.
 
 use crate::formats::{ReadOptions, read};
 use crate::judge::{Traces, judge};
 use crate::model::ModelChoice;
 use crate::verdict::Verdict;
 
-/// Operations one after the other: process, function, what was asked, how it ended, what was seen.
+/// Checks sequential operations `(process, f, argument, type, result)`. Returns the verdict and the
+/// first line of evidence.
 fn judged(operations: &[(u64, &str, &str, &str, &str)]) -> (Verdict, String) {
     let mut lines = String::new();
     for (place, (process, f, asked, kind, seen)) in (0_u64..).zip(operations) {
@@ -42,10 +43,10 @@ fn polls(
 fn a_log_in_order_is_valid() {
     let all = polls(1, &[r#"[["poll",{"0":[[0,10],[1,11]]}]]"#, r#"[["poll",{"0":[[2,12]]}]]"#]);
     assert_eq!(judged(&[&SENT[..], &all].concat()).0, Verdict::Valid);
-    // A client that assigns its keys again may begin again.
+    // A client that reassigns its keys may restart from an earlier offset.
     let again = polls(1, &[r#"[["poll",{"0":[[0,10]]}]]"#]);
     assert_eq!(judged(&[&SENT[..], &all, &again].concat()).0, Verdict::Valid);
-    // Nobody read anything.
+    // No poll returned a message.
     assert_eq!(judged(&[&SENT[..], &polls(1, &[r#"[["poll",{}]]"#])].concat()).0, Verdict::Vacuous);
 }
 
@@ -78,7 +79,8 @@ fn each_kind_of_fault_is_found() {
     assert!(sentence.contains("the send of that message had failed (G1a)"), "{sentence}");
 }
 
-/// The verdict's sentence for lines of EDN: process, function, value, outcome, result, more fields.
+/// Checks EDN operations `(process, f, argument, outcome, result, extra fields)` and returns the
+/// verdict with its message.
 fn sentence(operations: &[(u64, &str, &str, &str, &str, &str)]) -> String {
     let mut edn = String::new();
     for (process, f, asked, outcome, seen, more) in operations {
@@ -139,7 +141,8 @@ fn a_value_that_is_sent_twice_may_have_two_offsets() {
     assert_eq!(judged(&[&SENT[..1], &again, &both].concat()).0, Verdict::Valid);
 }
 
-/// Two clients that got their keys from the store, and none that read the message between.
+/// Two consumers poll keys that the store assigned to them, and neither receives the middle
+/// message.
 #[test]
 fn a_message_that_nobody_reads_between_others_is_lost() {
     let poll = |process, seen| (process, "poll", r#"[["poll"]]"#, "ok", seen);
@@ -147,7 +150,7 @@ fn a_message_that_nobody_reads_between_others_is_lost() {
     let (verdict, sentence) = judged(&[&SENT[..], &others].concat());
     assert_eq!(verdict, Verdict::Invalid);
     assert!(sentence.contains("were both polled"), "{sentence}");
-    // The newest may still come.
+    // The newest message may still be delivered later.
     let first = [poll(1, r#"[["poll",{"0":[[0,10]]}]]"#), poll(2, r#"[["poll",{"0":[[1,11]]}]]"#)];
     assert_eq!(judged(&[&SENT[..], &first].concat()).0, Verdict::Valid);
 }

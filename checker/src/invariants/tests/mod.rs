@@ -1,4 +1,4 @@
-//! The rules against cases with known answers, against brute force, and on large histories.
+//! Tests the invariant checkers against known answers, against brute force and on large histories.
 
 mod banks;
 mod brute;
@@ -29,9 +29,9 @@ use crate::linearizability::{ObjectResult, Options};
 use crate::model::ModelChoice;
 use crate::verdict::Verdict;
 
-/// A history without keys from rows `f argument invoked returned seen`, times in milliseconds. A
-/// dash as return is an unknown outcome, `fail` as seen a definite failure. Each row is an
-/// operation of a process of its own.
+/// Builds a history without keys from rows `f argument invoked returned observed`, with times in
+/// milliseconds. A dash as `returned` means an unknown outcome, and `fail` as `observed` a definite
+/// failure. Each row has its own process.
 fn history(rows: &str) -> History {
     of_written(&written(rows))
 }
@@ -76,7 +76,7 @@ fn judged(history: &History, model: ModelChoice) -> Judgement {
     judge_with(history, Traces::Missing, &judging)
 }
 
-/// What the judge says of these rows: its verdict, its sentence, and what proves it.
+/// Checks `rows` and formats the verdict with the message and evidence of the decisive finding.
 fn said(model: ModelChoice, rows: &str) -> String {
     let judgement = judged(&history(rows), model);
     let finding = judgement.decisive().unwrap();
@@ -89,7 +89,8 @@ fn check(model: ModelChoice, rows: &str, expected: Verdict) {
     assert_eq!(judged(&history(rows), model).verdict, expected, "{}", said(model, rows));
 }
 
-/// The one object's verdict. What proves it invalid is a history that is invalid by itself.
+/// Returns the verdict on the history's only object, and asserts that any witness is itself an
+/// invalid history.
 fn verdict(history: &History, model: ModelChoice) -> Verdict {
     let results = check_model(history, model, &Options::default());
     let [result] = &results[..] else {
@@ -107,7 +108,7 @@ fn verdict(history: &History, model: ModelChoice) -> Verdict {
 fn stands_alone(witness: &Witness, model: ModelChoice) {
     let lines = witness.history_lines();
     let alone = match model {
-        // Only a foreign file has the flag of a seek.
+        // Only the reader of external files understands the seek flag.
         ModelChoice::Log => read(&lines[..], &ReadOptions::default()).unwrap().history,
         _ => History::read(&lines[..]).unwrap(),
     };
@@ -153,9 +154,9 @@ fn what_a_model_does_not_know_makes_its_object_unknown() {
             "unknown: the bank could not be checked: `deposit` on line 5 is not an operation of this model"
         );
     }
-    // What failed did not happen.
+    // A failed operation had no effect.
     check(ModelChoice::Bank, &format!("{bank}deposit 4 2 3 fail"), Verdict::Invalid);
-    // Without a key it may have been any bank.
+    // An operation without a key may have affected any bank.
     let mut operations = written(&format!("{bank}deposit 4 2 3 4"));
     operations[0].key = Some("a");
     operations[1].key = Some("a");

@@ -1,11 +1,12 @@
-//! Files of other tools that need no option but `--model`.
+//! Tests that files from other tools can be checked with no option other than `--model`.
 
 use crate::formats::{FieldNames, ReadOptions, understand};
 use crate::judge::{Judging, Traces, judge_interpretations};
 use crate::linearizability::Options;
 use crate::model::ModelChoice;
 
-/// The verdict or the error for successful operations in EDN: function, value, result.
+/// Checks successful EDN operations `(f, argument, result)` and returns the verdict or the read
+/// error.
 fn checked(model: Option<&str>, operations: &[(&str, &str, &str)]) -> String {
     let lines = operations.iter().flat_map(|(f, asked, seen)| {
         let line =

@@ -1,4 +1,4 @@
-//! Locks that belong to their owner, against every order of small histories.
+//! Tests owner-aware, reentrant and fenced locks against every order of small histories.
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -9,7 +9,8 @@ use crate::history::testing::rounds;
 use crate::model::ModelChoice::{self, FencedLock, OwnerLock, ReentrantFencedLock, ReentrantLock};
 use crate::verdict::Verdict;
 
-/// Who holds it, how often, and the highest number before and since.
+/// The lock's owner, its hold count, and the highest fencing token before and including this
+/// tenure.
 type State = (Option<u64>, usize, i64, i64);
 
 fn step(state: &State, op: &Op, model: ModelChoice) -> Option<State> {
@@ -18,7 +19,8 @@ fn step(state: &State, op: &Op, model: ModelChoice) -> Option<State> {
     let &(owner, depth, before, highest) = state;
     let number = op.seen.parse::<i64>().ok().filter(|_| fenced);
     match (op.f, op.ended) {
-        // Its client may go on elsewhere, and leave the lock there.
+        // After an unknown outcome, the client may continue as another process and release the
+        // lock.
         (_, None) => (owner == Some(op.process)).then_some((None, 0, before, highest)),
         ("acquire", _) => {
             let before = if owner.is_none() { highest } else { before };
@@ -34,7 +36,8 @@ fn step(state: &State, op: &Op, model: ModelChoice) -> Option<State> {
     }
 }
 
-/// Up to seven operations of three clients; the last of one may be of unknown outcome.
+/// Generates about seven operations of three clients. With `has_unknown`, a client's last operation
+/// may have an unknown outcome.
 fn drawn(chance: &mut ChaCha8Rng, has_unknown: bool) -> Vec<Op> {
     let mut ops: Vec<Op> = Vec::new();
     for process in 0..3 {
@@ -48,7 +51,7 @@ fn drawn(chance: &mut ChaCha8Rng, has_unknown: bool) -> Vec<Op> {
             let is_unknown = has_unknown && chance.random_ratio(1, 6);
             let mut op = Op::new(process, f, now, (!is_unknown).then_some(ended));
             if !releases && chance.random_ratio(4, 5) {
-                // Mostly as late as large.
+                // Fencing tokens mostly increase with time.
                 op.seen = (ended / 2 + chance.random_range(0..2)).to_string();
             }
             ops.push(op);

@@ -1,4 +1,4 @@
-//! Semaphores against every order of small histories.
+//! Tests the semaphore checker against every order of small histories.
 
 use std::num::NonZeroU8;
 

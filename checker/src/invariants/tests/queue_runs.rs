@@ -1,4 +1,5 @@
-//! Queues against brute force: a history is valid exactly if some run of a real bag explains it.
+//! Tests the queue checkers against brute force: a history is valid exactly if some execution of a
+//! multiset (bag) explains it.
 
 use crate::history::testing::rounds;
 use rand::{RngExt, SeedableRng};
@@ -11,36 +12,38 @@ use crate::history::testing::{Written, of_written};
 use crate::model::ModelChoice::{self, OrderedQueue, Queue, TotalQueue, UnorderedQueue};
 use crate::verdict::Verdict;
 
-/// One step that a run has to place.
+/// One enqueue or dequeue that the oracle must linearize.
 #[derive(Debug, Clone, Copy)]
 struct Step {
     does: Does,
     began: u64,
-    /// `None`: it may never happen.
+    /// `None` for an unknown outcome, in which case the step may never take effect.
     ended: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Does {
-    /// An element goes in; whether it must be out at the end.
-    In { element: u64, is_due: bool },
-    /// An element comes out.
+    /// Enqueues an element. `is_due` means that it must have been dequeued by the end.
+    In {
+        element: u64,
+        is_due: bool,
+    },
     Out(u64),
-    /// Some element comes out, nobody knows which.
+    /// Dequeues an element that no client observed.
     OutUnseen,
 }
 
-/// A run of a bag: which steps are done, and which elements, named by the steps that put them in,
-/// are there or have been out.
+/// A brute-force search for an execution of a bag that explains all steps.
 struct Run<'a> {
     steps: &'a [Step],
-    /// Whether an element may come out again.
+    /// Whether an element may be dequeued more than once.
     repeats: bool,
 }
 
 impl Run<'_> {
-    /// Whether the steps that are left can be placed such that nothing that is due is missing at
-    /// the end.
+    /// Returns whether the remaining steps can be ordered so that every due element is dequeued.
+    /// The arguments are bit sets of step indices; an element is identified by the step that
+    /// enqueued it.
     fn exists(&self, done: u32, inside: u32, was_out: u32) -> bool {
         let left = || (0..self.steps.len()).filter(|step| done >> step & 1 == 0);
         let ended = |step: usize| self.steps[step].ended.unwrap_or(u64::MAX);
@@ -75,13 +78,15 @@ impl Run<'_> {
     }
 }
 
-/// What a run has to explain of a history. A drain is as many dequeues as it returned elements.
+/// Converts operations to the steps that an execution must explain. A drain becomes one dequeue per
+/// returned element.
 fn steps(operations: &[Written], model: ModelChoice) -> Vec<Step> {
     let drains = operations
         .iter()
         .filter(|operation| operation.f == "drain" && operation.outcome == Outcome::Ok);
     let last_drain = drains.map(|drain| drain.invoked_ns).max();
-    // Without a drain somebody must have looked: who found nothing says it of that moment.
+    // Without a drain, only dequeues can make an element due. If all of them found the queue empty,
+    // only elements enqueued before the last one are due.
     let looks = operations
         .iter()
         .filter(|operation| operation.f == "dequeue" && operation.outcome == Outcome::Ok);
@@ -100,7 +105,7 @@ fn steps(operations: &[Written], model: ModelChoice) -> Vec<Step> {
                 is_due: ended.zip(due_until).is_some_and(|(ended, until)| ended < until),
             }],
             "dequeue" if ended.is_none() => vec![Does::OutUnseen],
-            // As many as there can be.
+            // An indeterminate drain may have removed every element.
             "drain" if ended.is_none() => vec![Does::OutUnseen; operations.len()],
             _ => taken.map(Does::Out).collect(),
         };
@@ -174,7 +179,7 @@ fn a_total_queue_agrees_with_every_run_of_a_bag() {
     compare(TotalQueue, 6);
 }
 
-/// What a large queue does right stays valid, and one lost element among many is found.
+/// A large correct history is valid, and a single lost element in it is detected.
 #[test]
 fn one_lost_element_of_many_is_found() {
     let of = |lost: Option<u32>| -> History {
@@ -199,7 +204,7 @@ fn one_lost_element_of_many_is_found() {
     }
 }
 
-/// Without a `dequeue` that found nothing, first in, first out is linearizability.
+/// If no `dequeue` finds the queue empty, FIFO order is equivalent to linearizability.
 #[test]
 fn a_queue_keeps_its_order_exactly_if_it_is_linearizable() {
     let mut chance = ChaCha8Rng::seed_from_u64(7);

@@ -1,4 +1,4 @@
-//! What a queue without an order may do, and what not.
+//! Tests the unordered, total and ordered queue models on hand-written histories.
 
 use super::{check, history, judged, said};
 use crate::model::ModelChoice::{OrderedQueue, Queue, TotalQueue, UnorderedQueue};
@@ -26,7 +26,7 @@ fn an_element_comes_out_as_often_as_it_went_in() {
     for second in ["enqueue 1 0 1 fail", "enqueue 1 5 5 1"] {
         check(UnorderedQueue, &format!("{twice}{second}"), Verdict::Invalid);
     }
-    // Delivered again, which is told and allowed.
+    // `total-queue` allows redelivery and reports it.
     insta::assert_snapshot!(said(TotalQueue, twice), @"
     valid: the queue lost no element, and returned only elements that had been enqueued
       1 element was dequeued more often than it was enqueued, which the model `total-queue` allows
@@ -61,7 +61,7 @@ fn only_a_complete_drain_shows_that_an_element_is_lost() {
     invalid: the queue lost an element
       process 0 finished enqueuing 1 at 0.001 s, before process 3 began to drain the queue at 0.005 s, but that element was never dequeued
     ");
-    // What may still be in the queue, or with somebody, is not lost.
+    // An element that may still be queued, or held by a client, is not lost.
     let excuses = [
         "dequeue null 0 1 1",
         "dequeue null 7 8 1",
@@ -80,7 +80,7 @@ fn only_a_complete_drain_shows_that_an_element_is_lost() {
     ] {
         check(UnorderedQueue, &format!("{lost}{none}"), Verdict::Invalid);
     }
-    // A drain that began before the enqueue had returned, or an empty answer, proves nothing.
+    // Neither a drain that overlaps the enqueue nor an empty dequeue proves a loss.
     check(UnorderedQueue, "enqueue 1 0 1 1\ndrain null 1 2 []", Verdict::Valid);
     check(UnorderedQueue, "enqueue 1 0 1 1\ndequeue null 2 3 null", Verdict::Vacuous);
 }

@@ -1,5 +1,5 @@
-//! Records that are made once, against a plain reading of the promise, and `set-full` against every
-//! order of small histories.
+//! Tests the upsert model against a direct implementation of its guarantee, and `set-full` against
+//! every order of small histories.
 
 use std::collections::BTreeSet;
 
@@ -20,11 +20,12 @@ fn elements(text: &str) -> Vec<u32> {
     serde_json::from_str(text).expect("a list")
 }
 
-/// Operations that `next` draws, of processes of their own.
+/// Generates operations with random times, each by its own process. `fill` sets their function and
+/// values.
 fn drawn(chance: &mut ChaCha8Rng, next: impl Fn(&mut ChaCha8Rng, Op) -> Op) -> Vec<Op> {
     let mut ops = Vec::new();
     for process in 0..chance.random_range(2..7) {
-        // No two moments are the same.
+        // All timestamps are distinct.
         let moment = |time: u64| time * 16 + process * 2;
         let began = chance.random_range(0..9);
         let ended = began + chance.random_range(0..5);
@@ -35,7 +36,7 @@ fn drawn(chance: &mut ChaCha8Rng, next: impl Fn(&mut ChaCha8Rng, Op) -> Op) -> V
     ops
 }
 
-/// What two upserts returned for one request stands in no read together.
+/// No read may contain two different IDs that upserts returned for the same request.
 #[test]
 fn an_upsert_makes_one_record() {
     let mut chance = ChaCha8Rng::seed_from_u64(41);
@@ -75,7 +76,7 @@ fn an_upsert_makes_one_record() {
     assert!(count.iter().all(|&count| count > rounds(400)), "{count:?}");
 }
 
-/// The last read shows what is there. Each one before shows a part of it, as old as it likes.
+/// The last read must return the whole set. Earlier reads may return any subset, however stale.
 #[test]
 fn a_full_set_forgets_nothing_that_it_showed() {
     let mut chance = ChaCha8Rng::seed_from_u64(42);
@@ -83,7 +84,8 @@ fn a_full_set_forgets_nothing_that_it_showed() {
     for _ in 0..rounds(4_000) {
         let ops = drawn(&mut chance, |chance, op| match chance.random_ratio(1, 2) {
             true => {
-                // At one moment, as its elements may be of different ones otherwise.
+                // Make the read instantaneous; otherwise it may observe elements at different
+                // times.
                 let ended = op.ended.map(|_| op.began + 1);
                 let mut seen: Vec<u32> = (0..3).filter(|_| chance.random_ratio(1, 2)).collect();
                 if chance.random_ratio(1, 12) {

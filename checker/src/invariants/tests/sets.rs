@@ -1,4 +1,4 @@
-//! What the last read of a set must hold, and what it may.
+//! Tests which elements the last read of a tolerant set must and may contain.
 
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -27,7 +27,7 @@ fn what_nobody_added_is_not_there() {
     invalid: the set contains an element that was never added
       the read by process 1 (0.005 s to 0.006 s), which is the last read, returned 9, which no client added
     ");
-    // Jepsen's checker takes the attempt for enough.
+    // Jepsen's checker accepts this, because the add was attempted.
     insta::assert_snapshot!(said(TolerantSet, "add 1 0 1 fail\nread null 5 6 [1]"), @"
     invalid: the set contains an element that was never added
       the read by process 1 (0.005 s to 0.006 s), which is the last read, returned 1, although the add of that element by process 0 had failed
@@ -43,7 +43,7 @@ fn a_tolerant_set_may_be_late() {
     let late = "add 1 0 1 1\nread null 2 3 []\nread null 4 5 [1]";
     check(TolerantSet, late, Verdict::Valid);
     check(TolerantSet, &late.replace(" 2 3 ", " 6 7 "), Verdict::Invalid);
-    // Added at the same time as the read, or of unknown outcome: it may be there or not.
+    // An add that overlaps the read or has an unknown outcome may or may not be visible.
     for add in ["add 1 0 5 1", "add 1 9 12 1", "add 1 0 - -"] {
         for seen in ["[]", "[1]", "[1,1]", r#"{"set":[1]}"#] {
             check(TolerantSet, &format!("{add}\nread null 5 9 {seen}"), Verdict::Valid);
@@ -58,8 +58,7 @@ fn a_read_that_says_nothing_accuses_nobody() {
     check(TolerantSet, "add 1 0 1 1\nremove 1 2 3 1\nread null 4 5 []", Verdict::Unknown);
 }
 
-/// The last read alone with all additions is a linearizable set exactly if the tolerant set is
-/// valid.
+/// The tolerant set is valid exactly if its additions and its last read form a linearizable set.
 #[test]
 fn agrees_with_the_search() {
     let mut chance = ChaCha8Rng::seed_from_u64(2);
@@ -76,7 +75,8 @@ fn agrees_with_the_search() {
             .filter(|_| chance.random_ratio(2, 5))
             .map(|element| element.to_string())
             .collect();
-        // At one moment, since the search knows no read that sees its elements at different ones.
+        // The read is instantaneous, because the search requires it to observe all elements at
+        // once.
         let last = format!("read null 10 10 [{}]\n", seen.join(","));
         let earlier = "read null 0 9 [0,1,2,3,77]\n";
         let alone = check_model_of(&history(&format!("{adds}{last}")), &Set, &Options::default());

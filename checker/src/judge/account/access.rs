@@ -1,4 +1,5 @@
-//! Which objects an operation changes and reads: all that the account needs to know of a workload.
+//! Determines which objects an operation changes and reads, which is all that the evidence checks
+//! need to know about a workload.
 
 use std::borrow::Cow;
 
@@ -12,18 +13,18 @@ use crate::history::operation::{Function, Operation};
 use crate::history::parts::{Part, SEATS, parts};
 use crate::model::ModelChoice;
 
-/// The field of a header, or of one of its workloads, that holds the [`ObjectKind`].
+/// Name of the field that holds the [`ObjectKind`] in a header or in one of its workloads.
 pub const OBJECTS: &str = "objects";
 
-/// How the operations of a workload act on its objects. Every workload and every model must name one,
-/// which decides the final reads that it needs.
+/// The kind of objects that a workload uses, which determines the final reads that it needs. Every
+/// workload and model has one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum ObjectKind {
-    /// Keys that an operation or a transaction changes, and that a read shows completely.
+    /// Keys that operations or transactions change, and that a read returns in full.
     Keys,
-    /// Accounts that transfers change, and that one read shows together.
+    /// Accounts that transfers change, and that a single read returns together.
     Accounts,
     /// Queues. The final read of a queue is its drain.
     Queues,
@@ -31,25 +32,25 @@ pub enum ObjectKind {
     Unreadable,
 }
 
-/// What one operation does to the objects of its workload.
+/// The objects that one operation changes and reads.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Access<'a> {
-    /// The objects that it changes if it takes effect.
+    /// The objects that the operation changes if it takes effect.
     pub changes: Vec<Cow<'a, str>>,
-    /// The objects that it shows completely if it succeeds.
+    /// The objects that the operation reads in full if it succeeds.
     pub reads: Vec<Cow<'a, str>>,
 }
 
 impl Access<'_> {
-    /// Whether the operation counts as a write. All others count as reads.
+    /// Returns whether the operation changes any object. All other operations count as reads.
     pub fn is_write(&self) -> bool {
         !self.changes.is_empty()
     }
 }
 
 impl ObjectKind {
-    /// The kind of a model's objects, for histories whose header does not name it.
+    /// Returns the kind of a model's objects, for histories whose header does not give it.
     fn of_model(model: ModelChoice) -> ObjectKind {
         match model {
             ModelChoice::Register
@@ -81,7 +82,8 @@ impl ObjectKind {
         }
     }
 
-    /// The kind that a header declares for a workload: directly, by a model, or by the workload's name.
+    /// Returns the kind that a header declares for a workload: directly, through a model, or
+    /// through the workload's name.
     fn declared(workload: &str, fields: &Map<String, Value>) -> Option<ObjectKind> {
         let named = fields.get(OBJECTS).and_then(|kind| ObjectKind::deserialize(kind).ok());
         let model = fields.get(MODEL).and_then(Value::as_str).unwrap_or(workload);
@@ -99,7 +101,7 @@ impl ObjectKind {
                 Access { changes: keys(false), reads: keys(true) }
             }
             (ObjectKind::Queues, "drain") => reads(),
-            // They show only a part of their object.
+            // These operations read only part of their object.
             (_, "dequeue" | "contains" | "poll") => Access::default(),
             _ if operation.f == Function::Read => reads(),
             _ => changes(),
@@ -107,19 +109,20 @@ impl ObjectKind {
     }
 }
 
-/// The workloads of a history, and which of them an operation belongs to.
+/// The workloads of a history, with a mapping from operations to workloads.
 #[derive(Debug)]
 pub struct Workloads<'a> {
     history: &'a History,
     /// The name and kind of each workload; never empty.
     all: Vec<(String, ObjectKind)>,
-    /// The clients of each, if there are several.
+    /// The clients of each workload, if there are several workloads.
     parts: Vec<Part>,
     n_seats: u64,
 }
 
 impl<'a> Workloads<'a> {
-    /// Reads the workloads from the header. Without one, the operations decide.
+    /// Reads the workloads from the header, or infers one from the operations if there is no
+    /// header.
     pub fn of(history: &'a History) -> Workloads<'a> {
         let header = history.header.as_ref();
         let parts = header.and_then(parts).unwrap_or_default();
@@ -137,17 +140,17 @@ impl<'a> Workloads<'a> {
         Workloads { history, all, parts, n_seats }
     }
 
-    /// What an operation does to the objects of its workload.
+    /// Returns the objects that `operation` changes and reads.
     pub fn access(&self, operation: &Operation) -> Access<'a> {
         self.all[self.index_of(operation)].1.access(self.history, operation)
     }
 
-    /// The name and kind of each workload.
+    /// Returns the name and object kind of each workload.
     pub(super) fn all(&self) -> &[(String, ObjectKind)] {
         &self.all
     }
 
-    /// The index in [`Workloads::all`] of an operation's workload.
+    /// Returns the index of the operation's workload in [`HistoryWorkloads::entries`].
     pub(super) fn index_of(&self, operation: &Operation) -> usize {
         self.parts.iter().position(|part| part.has(operation.process, self.n_seats)).unwrap_or(0)
     }

@@ -1,6 +1,6 @@
-//! The faults: a run says something about a fault only if the fault took effect.
+//! Checks that the requested faults took effect, since otherwise a run proves nothing about them.
 //!
-//! Other tools report runs whose faults did nothing as passed (openraft #1975).
+//! Other tools report a pass even when the faults did nothing (openraft #1975).
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::history::mark::OUT_OF_REACH;
 use crate::judge::timeline::{Injection, Timeline};
 use crate::judge::{idle, rare};
 
-/// Faults of the cluster file whose command failed or hung.
+/// Records a gap for each cluster-file fault whose command failed or hung.
 pub(super) fn enter_failed_commands(run: &Run<'_>, account: &mut Account) {
     for injection in run.timeline.injected().filter(|it| it.bit == Some(false) && !it.ceased) {
         if let Some(said) = injection.bite_probe.as_ref().and_then(failed_command) {
@@ -19,7 +19,7 @@ pub(super) fn enter_failed_commands(run: &Run<'_>, account: &mut Account) {
     }
 }
 
-/// Each requested kind must be injected, and each injected fault must take effect while clients work.
+/// Checks that every requested fault kind was injected, and took effect while clients were active.
 pub(super) fn enter_effects(run: &Run<'_>, account: &mut Account) {
     let Run { header, history, timeline, .. } = *run;
     for kind in &header.requested {
@@ -62,19 +62,19 @@ pub(super) fn enter_effects(run: &Run<'_>, account: &mut Account) {
     }
 }
 
-/// The store's answer, if it refused the request that a fault consists of: `n1 refused: …`.
+/// Returns the store's response (`n1 refused: …`) if it rejected the request that the fault makes.
 pub fn refusal(injection: &Injection) -> Option<String> {
     let answer = || injection.probe.as_ref()?.get("request")?.as_str();
     let answer = injection.skipped.as_deref().or_else(answer)?;
-    // The answer begins with the node that was asked.
+    // The response starts with the name of the node that received the request.
     let is_refusal = answer.split([' ', ':']).nth(1) == Some("refused");
     is_refusal.then(|| crate::escape::visible(answer, ANSWER_CHARS_MAX))
 }
 
-/// Longest answer of a store or a command in a message, in characters.
+/// Maximum length of a store's response or a command's output in a message, in characters.
 const ANSWER_CHARS_MAX: usize = 300;
 
-/// A requested kind must be injected at least once.
+/// Checks that a requested fault kind was injected at least once.
 fn enter_kind(kind: &str, timeline: &Timeline, account: &mut Account) {
     let mut of_kind = timeline.injections.iter().filter(|injection| injection.kind == kind);
     if of_kind.clone().any(|injection| injection.skipped.is_none()) {
@@ -99,7 +99,7 @@ fn enter_kind(kind: &str, timeline: &Timeline, account: &mut Account) {
     }
 }
 
-/// All that nodes wrote during the load must lie on the disks that faults reach.
+/// Checks that nodes wrote only to directories that disk faults cover.
 fn enter_data_out_of_reach(timeline: &Timeline, account: &mut Account) {
     let mut nodes = BTreeSet::new();
     let mut folders = BTreeSet::new();
@@ -123,7 +123,7 @@ fn enter_data_out_of_reach(timeline: &Timeline, account: &mut Account) {
     );
 }
 
-/// Why an injected fault does not count: a probe denied its effect, or none looked.
+/// Explains why an injected fault does not count: a probe found no effect, or no probe ran.
 fn without_effect(injection: &Injection) -> Option<String> {
     let name = injection.name();
     match injection.bit {
@@ -143,17 +143,17 @@ fn without_effect(injection: &Injection) -> Option<String> {
     }
 }
 
-/// What a command of the user's said that did not do its work, on any of its nodes.
+/// Returns the output of a user-defined fault command that failed on any of its nodes.
 fn failed_command(probe: &serde_json::Value) -> Option<String> {
     let of_nodes = probe["proofs"].as_array().into_iter().flatten();
     let mut answers = std::iter::once(probe).chain(of_nodes).map(|proof| &proof["answered"]);
     let said = answers.find(|answered| answered["ok"] == false)?["said"].as_str()?;
-    // Requests of Squall's own are answered, too.
+    // Squall's own requests have responses too; keep only those of `fault.*` commands.
     said.contains(" of `fault.").then(|| crate::escape::visible(said, ANSWER_CHARS_MAX))
 }
 
-/// A stage that must have come before one that is there. Without it nobody knows from when to when
-/// the fault was in force.
+/// Reports a fault stage that is missing although a later one was recorded. Without it, the
+/// interval in which the fault was active is unknown.
 fn missing_stage(injection: &Injection) -> Option<String> {
     let healed = injection.healed_ns.is_some();
     let missing = [

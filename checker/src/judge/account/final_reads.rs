@@ -1,5 +1,5 @@
-//! Final reads: a lost write shows only if its object is read again, and a node that lost its data
-//! only if it is asked.
+//! Checks that the final reads cover every object and node. A lost write is only detected if its
+//! object is read again, and a node's data loss only if that node is queried.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,34 +14,34 @@ use crate::judge::timeline::Timeline;
 use crate::judge::vacuity::observes;
 use crate::model::Value;
 
-/// The phase in which every object is read once more.
+/// Name of the phase in which every object is read once more.
 const FINAL: &str = "final";
 
-/// The `f` of a line of the harness that lists the nodes whose client port never opened.
+/// The `f` of the harness event that lists the nodes whose client port never opened.
 pub const WITHOUT_CLIENTS: &str = "nodes-without-clients";
 
-/// The changes and final reads of one workload.
+/// Write and final-read counts of one workload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct WorkloadAccount {
     /// The name of the workload.
     pub workload: String,
-    /// The kind of its objects.
+    /// The kind of objects that the workload uses.
     pub objects: ObjectKind,
-    /// Writes that the store acknowledged.
+    /// Number of writes that the store acknowledged.
     pub acknowledged_writes: u64,
-    /// Objects that a write has changed, or may have changed.
+    /// Number of objects that a write changed or may have changed.
     pub changed_objects: u64,
-    /// How many of those need a final read and have none.
+    /// Number of changed objects that need a final read and have none.
     pub unread_objects: u64,
 }
 
-/// When the final phase began; the end of time if it never did.
+/// Returns the start of the final phase, or `u64::MAX` if it never started.
 pub(in crate::judge) fn final_reads_began_ns(timeline: &Timeline) -> u64 {
     timeline.phase_began_ns(FINAL).unwrap_or(u64::MAX)
 }
 
-/// What is counted of one workload.
+/// The writes and final reads of one workload, accumulated over the history.
 #[derive(Default)]
 struct Tally<'a> {
     attempted_writes: u64,
@@ -51,7 +51,8 @@ struct Tally<'a> {
     read: BTreeSet<&'a str>,
 }
 
-/// Every changed object needs a successful final read. A write of unknown outcome counts as a change.
+/// Checks that every changed object has a successful final read. Indeterminate writes count as
+/// changes.
 pub(super) fn enter_objects(run: &Run<'_>, account: &mut Account) {
     let final_ns = final_reads_began_ns(run.timeline);
     let mut tallies: Vec<Tally<'_>> =
@@ -119,8 +120,8 @@ fn describe_unread(kind: ObjectKind, unread: &[&str]) -> Option<String> {
     }
 }
 
-/// Queues with a drain of unknown outcome and an acknowledged element that never came out. That drain
-/// may have taken the element, so a later, empty drain does not show whether it was lost.
+/// Returns the queues with an indeterminate drain and an acknowledged element that was never
+/// dequeued. That drain may have removed the element, so a later empty drain does not prove a loss.
 fn incompletely_drained(history: &History) -> BTreeSet<&str> {
     let is_unknown_drain =
         |it: &&Operation| it.outcome == Outcome::Unknown && history.function(it) == "drain";
@@ -144,7 +145,7 @@ fn incompletely_drained(history: &History) -> BTreeSet<&str> {
     enqueued.difference(&taken).map(|(queue, _)| *queue).collect()
 }
 
-/// Every live node that serves clients must answer a final read.
+/// Checks that every live node that serves clients responded to a final read.
 pub(super) fn enter_nodes(run: &Run<'_>, account: &mut Account) {
     let Run { header, history, timeline, .. } = *run;
     let final_ns = final_reads_began_ns(timeline);
@@ -173,7 +174,7 @@ pub(super) fn enter_nodes(run: &Run<'_>, account: &mut Account) {
     }
 }
 
-/// Nodes whose process had ended by `time_ns` and was not seen ready again since.
+/// Returns the nodes that had exited by `time_ns` and had not become ready again.
 fn dead_at(timeline: &Timeline, time_ns: u64) -> BTreeSet<&str> {
     let ended: BTreeMap<&str, u64> = timeline
         .exits

@@ -1,7 +1,7 @@
-//! Leader changes: most data loss in a replicated store needs a failover, so a run without one proves
-//! little.
+//! Checks that a run exercised failover. Most data loss in a replicated store needs a leader
+//! change, so a run without one proves little.
 //!
-//! The harness asks every node all the time whether it leads, and records each change of the answer.
+//! The harness continuously polls every node for whether it is the leader, and records each change.
 
 use std::collections::BTreeSet;
 
@@ -15,11 +15,12 @@ use crate::judge::rare::beat_ns;
 use crate::judge::timeline::Injection;
 use crate::seconds::seconds;
 
-/// The `f` of the line with which the harness begins to watch leaders. Its value has `takes_over_ms`
-/// if the cluster file declares how long a failover takes.
+/// The `f` of the event with which the harness starts to watch leaders. Its value contains
+/// `takes_over_ms` if the cluster file declares a failover time.
 pub const LEADER_WATCH: &str = "leader-watch";
 
-/// The `f` of a line that says whether a node now claims to lead: `{"node": "n1", "leads": true}`.
+/// The `f` of an event that records whether a node claims leadership:
+/// `{"node": "n1", "leads": true}`.
 pub const LEADER_CLAIM: &str = "leader-claim";
 
 const NS_PER_MS: u64 = 1_000_000;
@@ -76,10 +77,10 @@ fn claims(history: &History) -> Vec<(u64, Claim<'_>)> {
     lines.filter_map(|line| Some((line.time, Claim::deserialize(&line.value).ok()?))).collect()
 }
 
-/// When a node began to lead in the place of another one.
+/// Returns the times at which a node took over leadership from another.
 ///
-/// A leader that stops and resumes leading while no other node leads is no change. Neither is a node
-/// whose first answer is that it leads, as in a store with one leader for each shard.
+/// A leader that steps down and resumes while no other node leads does not count. Neither does a
+/// node whose first response claims leadership, as in a store with one leader per shard.
 fn changes_ns(claims: &[(u64, Claim<'_>)]) -> Vec<u64> {
     let (mut answered, mut claiming) = (BTreeSet::new(), BTreeSet::new());
     // The nodes that claim to lead; while there are none, the last one that did.
@@ -102,7 +103,7 @@ fn changes_ns(claims: &[(u64, Claim<'_>)]) -> Vec<u64> {
     changes
 }
 
-/// The node that claimed to lead at this time, if exactly one did.
+/// Returns the node that claimed leadership at `time_ns`, if exactly one did.
 fn only_leader_at<'a>(claims: &[(u64, Claim<'a>)], time_ns: u64) -> Option<&'a str> {
     let mut claiming = BTreeSet::new();
     for (_, claim) in claims.iter().take_while(|(claimed_ns, _)| *claimed_ns <= time_ns) {
@@ -115,8 +116,9 @@ fn only_leader_at<'a>(claims: &[(u64, Claim<'a>)], time_ns: u64) -> Option<&'a s
     claiming.first().copied().filter(|_| claiming.len() == 1)
 }
 
-/// If this fault took the only leader away for longer than a failover takes, and the other nodes could
-/// have replaced it: the message for a run in which they did not, and when the fault began.
+/// Detects a fault that made the only leader unavailable for at least the failover time, while
+/// other nodes could have replaced it. Returns the message to report if they did not, and the
+/// fault's start time.
 fn forces_failover(
     run: &Run<'_>,
     injection: &Injection,
@@ -136,7 +138,7 @@ fn forces_failover(
         nodes.iter().filter(|node| is_cut(leader, node) && is_cut(node, leader)).count();
     let is_away = own.down.iter().chain(&own.paused).any(|node| node == leader)
         || (n_cut_off > 0 && 2 * (nodes.len() - n_cut_off) <= nodes.len());
-    // Another fault at the same time may have prevented the failover, in a way that is not known here.
+    // A concurrent fault with unknown effects may have prevented the failover.
     let overlaps = |other: &&Injection| {
         other.id != injection.id
             && other.began_ns().is_some_and(|other_ns| other_ns < ended_ns)
@@ -144,7 +146,7 @@ fn forces_failover(
     };
     let others = run.timeline.injected().filter(overlaps).map(effect);
     let mut effects: Vec<Effect> = others.collect::<Option<_>>()?;
-    // Of two nodes, the standby takes over without a majority.
+    // In a two-node cluster, the standby takes over without a majority.
     let is_standby_left =
         nodes.len() == 2 && effects.is_empty() && own.down.len() + own.paused.len() == 1;
     effects.push(own);
@@ -159,8 +161,8 @@ fn forces_failover(
         .then_some((message, began_ns))
 }
 
-/// The nodes and links that a fault takes away, whatever else it does: a power failure also acts on
-/// disks.
+/// Returns the nodes and links that a fault disables, ignoring other effects, such as those of a
+/// power failure on disks.
 fn effect_on_nodes(injection: &Injection) -> Option<Effect> {
     let mut state =
         injection.resolved.as_ref()?.get("resolved")?.get("state")?.as_object()?.clone();

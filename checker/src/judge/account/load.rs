@@ -1,4 +1,4 @@
-//! The load: whether clients did enough before and after the faults, and whether they did it
+//! Checks that clients ran enough operations before and after the faults, and ran them
 //! concurrently.
 
 use super::{Account, Run, SLOW_RECOVERY, final_reads_began_ns};
@@ -8,21 +8,21 @@ use crate::judge::timeline::{Injection, Timeline};
 use crate::judge::vacuity::is_conclusive;
 use crate::sorting::LightSort as _;
 
-/// Fewest conclusive operations before the first fault, and again after the last heal
-/// (docs/verdicts.md gives the number).
+/// Minimum number of conclusive operations before the first fault, and again after the last heal
+/// (documented in docs/verdicts.md).
 pub const OPERATIONS_MIN: usize = 100;
 
-/// One-way trips of an operation on a distant cluster: to the leader, from there to a majority and
-/// back, and home.
+/// One-way network trips per operation: client to leader, leader to quorum and back, leader to
+/// client.
 const TRIPS_PER_OPERATION: u64 = 4;
 
-/// The store must acknowledge a write after the last heal, or at all in a run without faults, unless
-/// the workload writes nothing.
+/// Checks that the store acknowledged a write after the last heal, or any write in a run without
+/// faults. Read-only workloads are exempt.
 pub(super) fn enter_writes(run: &Run<'_>, account: &mut Account) {
     let operations = run.history.operations.iter().zip(&run.accesses);
     let writes = operations.filter(|(_, access)| access.is_write()).map(|(write, _)| write);
     let acknowledged = writes.clone().filter(|write| write.outcome == Outcome::Ok);
-    // A fault that was never healed is a gap of its own.
+    // A fault that was never healed is reported as a separate gap.
     let healed_ns = first_fault_ns(run.timeline).and_then(|_| last_heal_ns(run.timeline).ok());
     account.writes_after_last_heal = healed_ns.map(|healed_ns| {
         acknowledged.clone().filter(|it| it.invoked_ns >= healed_ns).count() as u64
@@ -54,15 +54,15 @@ pub(super) fn enter_writes(run: &Run<'_>, account: &mut Account) {
     }
 }
 
-/// At least 100 conclusive operations before the first fault, and 100 after the last heal; 100 in all
-/// without faults. Fewer where nodes are far from each other ([`operations_min`]).
+/// Checks for 100 conclusive operations before the first fault and 100 after the last heal, or 100
+/// in total without faults. High latency lowers the threshold ([`required_operations`]).
 pub(super) fn enter_operation_counts(run: &Run<'_>, account: &mut Account) {
     let least = operations_min(run.header);
     let mut require = |when: &str, if_unanswered: &str, is_in_time: &dyn Fn(&Operation) -> bool| {
         let attempts = run.history.operations.iter().filter(|it| is_in_time(it));
         let count = attempts.clone().filter(|it| is_conclusive(it)).count();
         if count < least {
-            // More load does not help if the store fails most of what it gets.
+            // More load does not help if most operations fail.
             let is_unanswered = count * 2 < attempts.count();
             account.lacks(
                 format!(
@@ -101,8 +101,8 @@ const MORE_LOAD: &str = "use a longer `--time` or a higher `--rate`";
 const FAILS_WITHOUT_FAULTS: &str = "most operations fail even without a fault; test the clients \
     with `squall doctor FILE`, or give a slow store a longer `--operation-timeout`";
 
-/// Counts the answered operations of the load that overlap another one. A refused operation races with
-/// nothing, and final reads are concurrent only with each other.
+/// Counts the conclusive operations that overlap another. Excludes rejected operations, which race
+/// with nothing, and final reads, which are concurrent only with each other.
 pub(super) fn enter_overlap(run: &Run<'_>, account: &mut Account) {
     let final_ns = final_reads_began_ns(run.timeline);
     let answered = run.history.operations.iter().filter(|it| is_conclusive(it));
@@ -121,7 +121,7 @@ pub(super) fn enter_overlap(run: &Run<'_>, account: &mut Account) {
     }
 }
 
-/// How many of these sorted intervals overlap another one. Intervals that only touch do not.
+/// Counts the sorted intervals that overlap another. Intervals that only touch do not overlap.
 fn count_overlapping(intervals: &[(u64, u64)]) -> u64 {
     let (mut count, mut latest_end) = (0, 0);
     for (index, &(start, end)) in intervals.iter().enumerate() {
@@ -136,8 +136,8 @@ fn first_fault_ns(timeline: &Timeline) -> Option<u64> {
     timeline.injected().filter_map(Injection::began_ns).min()
 }
 
-/// How many operations prove something. Across a distance clients do fewer in the same time: what
-/// they can do in one second is then enough, if each has done one.
+/// Returns the number of conclusive operations required. With high latency, as many as the clients
+/// can complete in one second suffice, but at least one per client.
 fn operations_min(header: &Header) -> usize {
     let clients = u64::from(header.clients.max(1));
     let latency_us = header.extra.get(LATENCY_US).and_then(serde_json::Value::as_u64).unwrap_or(0);
@@ -147,10 +147,11 @@ fn operations_min(header: &Header) -> usize {
     OPERATIONS_MIN.min(in_a_second)
 }
 
-/// The moment from which no fault was in force, or the first fault that was never seen healed.
+/// Returns when the last fault was healed, or `Err` with the first fault whose heal was never
+/// probed.
 fn last_heal_ns(timeline: &Timeline) -> Result<u64, &Injection> {
     let mut last_ns = 0;
-    // One that was only asked for never came into force, which is a gap of its own.
+    // A fault that was requested but never applied is reported as a separate gap.
     for injection in timeline.injected().filter(|injection| injection.went_past_asked()) {
         match injection.healed_ns {
             Some(healed_ns) if injection.healed.is_some() => last_ns = last_ns.max(healed_ns),

@@ -1,11 +1,11 @@
-//! The account of a run: what it confirmed, and what it could not observe.
+//! Works out what a run confirmed and what it could not observe.
 //!
-//! A checker that finds no violation has proved something only if the run could have shown one. Each
-//! file here examines one kind of evidence and enters its result in the [`Account`]. A run is `VALID`
-//! only if no [`Gap`] of its account withholds that verdict (docs/verdicts.md).
+//! Finding no violation proves something only if the run could have revealed one. Each submodule
+//! examines one kind of evidence and records the result in [`RunEvidence`]. A run is `VALID` only
+//! if no [`EvidenceGap`] withholds that verdict (docs/verdicts.md).
 //!
-//! The account depends on the history alone. It counts for the verdict only if all phases ran, because
-//! evidence that is missing from a prefix may just not have come yet.
+//! The evidence depends only on the history. It affects the verdict only if all phases ran, because
+//! a run that ended early may simply not have gathered it yet.
 
 mod access;
 mod faults;
@@ -29,53 +29,53 @@ use crate::finding::{RuleFinding, vacuous};
 use crate::history::History;
 use crate::history::mark::Header;
 
-/// Longest list of objects or nodes that a message spells out.
+/// Maximum number of objects or nodes that a message lists.
 const NAMES_MAX: usize = 5;
 
-/// What a run confirmed, and what it could not observe.
+/// A summary of the evidence that a run gathered, and of the gaps in it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Account {
-    /// The changes and final reads of each workload.
+    /// Write and final-read counts for each workload.
     pub workloads: Vec<WorkloadAccount>,
-    /// Acknowledged writes that began after the last heal; `None` in a run without faults.
+    /// Number of acknowledged writes invoked after the last heal; `None` in a run without faults.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub writes_after_last_heal: Option<u64>,
-    /// How often another node became the leader; `None` if leaders were not watched.
+    /// Number of leader changes; `None` if leaders were not watched.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader_changes: Option<u64>,
-    /// Operations of the load that got a conclusive answer.
+    /// Number of operations before the final reads that returned a conclusive result.
     pub answered_operations: u64,
-    /// How many of those overlapped another one in time.
+    /// Number of conclusive operations that overlapped another in time.
     pub overlapping_operations: u64,
-    /// What the run could not observe, the likeliest cause of the others first.
+    /// The missing evidence. Gaps that are likely to have caused others come first.
     pub gaps: Vec<Gap>,
 }
 
-/// Evidence that a run lacks.
+/// A piece of evidence that a run lacks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Gap {
-    /// What was not observed: lower case, without a full stop.
+    /// Description of the missing evidence: lower case, without a full stop.
     pub message: String,
-    /// What to change so that the next run observes it.
+    /// Advice on how to obtain the evidence in the next run.
     pub remedy: String,
-    /// Whether the run is `VACUOUS` because of it. If not, it only limits what `VALID` means.
+    /// Whether this gap makes the run `VACUOUS`. Otherwise it only limits what `VALID` covers.
     pub withholds_valid: bool,
 }
 
-/// A recorded run, as all parts of the account see it.
+/// The inputs shared by all evidence checks.
 struct Run<'a> {
     header: &'a Header,
     history: &'a History,
     timeline: &'a Timeline,
-    /// What each operation does, in the order of the history.
+    /// The objects that each operation reads and changes, in history order.
     accesses: Vec<Access<'a>>,
     workloads: Workloads<'a>,
 }
 
 impl Account {
-    /// The account of a run that Squall recorded; `None` for the history of another tool.
+    /// Collects the evidence of a run that Squall recorded. Returns `None` for an external history.
     pub fn of(history: &History, timeline: &Timeline) -> Option<Account> {
         let header = history.header.as_ref();
         let header = header.filter(|header| header.is_of_run() || timeline.end.is_some())?;
@@ -83,7 +83,7 @@ impl Account {
         let accesses = history.operations.iter().map(|it| workloads.access(it)).collect();
         let run = Run { header, history, timeline, accesses, workloads };
         let mut account = Account::default();
-        // A failing command of the cluster file is the cause of whatever else is missing.
+        // Failed fault commands come first, because they cause the other gaps.
         faults::enter_failed_commands(&run, &mut account);
         load::enter_writes(&run, &mut account);
         load::enter_operation_counts(&run, &mut account);
@@ -103,36 +103,36 @@ impl Account {
         Some(account)
     }
 
-    /// One `VACUOUS` finding for each gap that withholds `VALID`.
+    /// Returns a `VACUOUS` finding for each gap that withholds `VALID`.
     pub(super) fn findings(&self) -> impl Iterator<Item = RuleFinding> {
         let withholding = self.gaps.iter().filter(|gap| gap.withholds_valid);
         withholding.map(|gap| vacuous(RULE, &gap.message, &gap.remedy))
     }
 
-    /// One note for each other gap.
+    /// Returns a note for each gap that does not withhold `VALID`.
     pub(super) fn notes(&self) -> impl Iterator<Item = String> {
         let limiting = self.gaps.iter().filter(|gap| !gap.withholds_valid);
         limiting.map(|gap| format!("{}; {}", gap.message, gap.remedy))
     }
 
-    /// Enters evidence without which the run is not valid.
+    /// Records a gap that withholds `VALID`.
     fn lacks(&mut self, message: impl Into<String>, remedy: impl Into<String>) {
         let (message, remedy) = (message.into(), remedy.into());
         self.gaps.push(Gap { message, remedy, withholds_valid: true });
     }
 
-    /// Enters something that the run did not test, and that `VALID` therefore does not cover.
+    /// Records something that the run did not test, and that `VALID` therefore does not cover.
     fn leaves_untested(&mut self, message: impl Into<String>, remedy: impl Into<String>) {
         let (message, remedy) = (message.into(), remedy.into());
         self.gaps.push(Gap { message, remedy, withholds_valid: false });
     }
 }
 
-/// The remedy for a store that did not serve in time after the faults.
+/// Advice for a store that did not recover in time after the faults.
 const SLOW_RECOVERY: &str = "look for the cause in the node logs; if the store is just slow to recover, increase \
      `returns` in the cluster file or `recovery_bound_ms` in the plan";
 
-/// `key k1, k2 and 7 more were written …`; nothing for no names.
+/// Formats a sentence like `keys k1, k2 and 7 more were written …`, or `None` if `names` is empty.
 fn listed(names: &[&str], noun: &str, one: &str, many: &str) -> Option<String> {
     let spelled = names.iter().take(NAMES_MAX).copied().collect::<Vec<_>>().join(", ");
     match names.len() {

@@ -1,4 +1,5 @@
-//! The account of a run: writes after the heal, failovers, concurrency, refusals, and drains.
+//! Tests the evidence that a run gathers: writes after the heal, failovers, concurrency, rejected
+//! faults and drains.
 
 use serde_json::{Value, json};
 
@@ -13,7 +14,7 @@ fn account(story: &Story) -> Account {
     Account::of(&history, &Timeline::of(&history)).unwrap()
 }
 
-/// The first line of a verdict that must be `VACUOUS` and name a remedy.
+/// Asserts that the run is `VACUOUS` with a remedy, and returns the decisive message.
 fn vacuous(story: &Story) -> String {
     let judgement = judged(story);
     assert_eq!(judgement.verdict, Verdict::Vacuous, "{:?}", judgement.findings);
@@ -22,14 +23,14 @@ fn vacuous(story: &Story) -> String {
     first.message.clone()
 }
 
-/// The notes of a verdict that must be `VALID`.
+/// Asserts that the run is `VALID`, and returns its notes.
 fn valid(story: &Story) -> String {
     let judgement = judged(story);
     assert_eq!(judgement.verdict, Verdict::Valid, "{:?}", judgement.findings);
     judgement.notes.join("\n")
 }
 
-/// Adds an operation of half a millisecond, by a process of its own.
+/// Adds an operation that lasts half a millisecond and has its own process.
 fn operation(story: &mut Story, time_ms: u64, (f, key): (&str, &str), end: &str, value: Value) {
     let (process, time) = (1_000 + story.operations.len(), time_ms * 1_000_000);
     let argument = if ["read", "drain"].contains(&f) { Value::Null } else { value.clone() };
@@ -39,7 +40,7 @@ fn operation(story: &mut Story, time_ms: u64, (f, key): (&str, &str), end: &str,
     ]);
 }
 
-/// A run in which only reads succeed after the heal.
+/// Changes the run so that only reads succeed after the heal.
 fn without_late_writes(story: &mut Story) {
     story.recovery = 0;
     (2_100..2_200).for_each(|ms| operation(story, ms, ("read", "k"), "ok", json!(198)));
@@ -86,7 +87,8 @@ fn a_run_says_if_its_clients_never_overlapped() {
     assert!(!with("ok").contains("overlapped"));
 }
 
-/// A run whose fault of 1 s does this to the nodes. n1 leads at first, and `claims` follow.
+/// Builds a run whose one-second fault puts the nodes into `state`. n1 leads at first, followed by
+/// the leadership `claims`.
 fn with_leader(takes_over_ms: Option<u64>, state: &Value, claims: &[(u64, &str, bool)]) -> Story {
     good_but(|story| {
         story.stage("applied", |stage| stage["resolved"] = json!({"resolved": {"state": state}}));

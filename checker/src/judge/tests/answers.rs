@@ -1,4 +1,5 @@
-//! What the answers to steps and additions say, and what they leave open.
+//! Tests how the results of micro-operations and additions are interpreted, and when they are
+//! ambiguous.
 
 use super::meaning::{edn, message};
 use crate::formats::{self, EdnValue, ReadOptions, understand};
@@ -7,7 +8,8 @@ use crate::model::ModelChoice;
 use crate::transactions::{all_of, replay};
 use crate::verdict::Verdict::{self, Invalid, Unknown, Valid};
 
-/// Judges a file as `squall check` does with these options, and replays the proofs of its levels.
+/// Checks a file as `squall check` does with these command-line options, and replays the proofs of
+/// its isolation levels.
 pub(super) fn checked(text: &str, options: &str) -> Judgement {
     let words: Vec<&str> = options.split(' ').collect();
     let option = |name: &str| Some(words[words.iter().position(|word| *word == name)? + 1]);
@@ -51,8 +53,8 @@ pub(super) fn check(text: &str, options: &str, verdict: Verdict, words: &str) {
     assert!(message(&judgement).contains(words), "{:#?}", judgement.findings);
 }
 
-/// Transactions one after the other, each of a client of its own. `?` in a step stands for nil in the
-/// request, and `A>B` for A in the request and B in the answer.
+/// Builds sequential transactions as EDN, each by its own client. In a micro-operation, `A>B` means
+/// A in the invocation and B in the completion, and `?B` is short for `nil>B`.
 fn transactions(each: &[&str]) -> String {
     let side = |steps: &str, side: usize| {
         let word = |word: &str| match word.replace('?', "nil>").split_once('>') {
@@ -87,7 +89,7 @@ fn a_write_that_was_acknowledged_wrote_what_it_was_asked_to() {
         strictly(&[&write, "r 1 ?0"], "--init 0", Invalid, "is violated");
     }
     strictly(&["append 1 5>true", "r 1 ?[5]"], "--init nil", Valid, "holds");
-    // The value before, a count of rows, or what the store made of it.
+    // The 7 may be the previous value, a row count, or the value as the store converted it.
     for seen in ["r 1 ?5", "r 1 ?7"] {
         strictly(&["r 1 ?nil", "w 1 5>7", seen], "", Unknown, "returned a different value");
     }

@@ -1,5 +1,5 @@
-//! Nobody is accused or acquitted by a guess: of what an object promises, or of what an answer is.
-//! Each rule that recognises something has a history in which it must not.
+//! Tests that no verdict rests on a guess about an object's consistency model or the meaning of a
+//! result. Each detection heuristic has a history on which it must not fire.
 
 use super::meaning::{check, edn, judged, message};
 use crate::judge::Judgement;
@@ -8,7 +8,8 @@ use crate::verdict::Verdict::{self, Invalid, Unknown, Vacuous, Valid};
 
 type Row<'a> = (u32, &'a str, &'a str, &'a str, &'a str);
 
-/// Without a model the answer is unknown and names these; with one it says what it must.
+/// Asserts that the verdict is unknown without a model, that the message suggests each of `models`,
+/// and that each gives the expected verdict.
 #[track_caller]
 fn decides(operations: &[Row<'_>], models: &[(&str, Verdict)]) {
     let text = edn(operations);
@@ -38,7 +39,7 @@ fn a_lock_may_be_one_that_its_owner_takes_again() {
     let again = [acquire(0), acquire(0), release(0), release(0), acquire(1)];
     decides(&again, &[("mutex", Invalid), ("reentrant-lock", Valid), ("semaphore-2", Valid)]);
     assert_eq!(with(&edn(&again), "owner-mutex").verdict, Invalid);
-    // Released once only, it is still his.
+    // After only one release, process 0 still holds the lock.
     let early = [acquire(0), acquire(0), release(0), acquire(1), release(1), release(0)];
     assert_eq!(with(&edn(&early), "reentrant-mutex").verdict, Invalid);
     check(&[acquire(0), release(0), acquire(1), release(1)], Valid);
@@ -52,7 +53,7 @@ fn two_clients_at_once_may_have_a_lease_or_two_permits() {
     );
     let both = [acquire(0), acquire(1), release(0), release(1)];
     decides(&both, &[("mutex", Invalid), ("semaphore-2", Valid)]);
-    // Who released it had it until then.
+    // A client that releases the lock held it until then.
     assert_eq!(with(&edn(&both), "lock").verdict, Invalid);
     let three = [acquire(0), acquire(1), acquire(2), release(0), release(1), release(2)];
     decides(&three, &[("semaphore-3", Valid)]);
@@ -66,11 +67,11 @@ fn a_lock_that_gives_numbers_is_no_semaphore() {
     let took = |process, number| (process, "acquire", "nil", "ok", number);
     let both = [took(0, "31"), took(1, "32"), release(0), release(1)];
     check(&both, Invalid);
-    // An older number is wrong only for a lock with fencing.
+    // A decreasing token violates only a fenced lock.
     let older = [took(0, "32"), release(0), took(1, "31")];
     decides(&older, &[("mutex", Valid), ("fenced-lock", Invalid)]);
     check(&[took(0, "31"), release(0), took(1, "32")], Valid);
-    // Some scripts answer 1 each time.
+    // Some lock scripts return 1 on every success.
     check(&[took(0, "1"), release(0), took(1, "1")], Valid);
     check(&[took(0, "32"), release(0), took(1, "nil"), release(1), took(0, "31")], Valid);
 }
@@ -90,7 +91,7 @@ fn a_set_or_a_counter_may_be_right_only_at_the_end() {
     decides(&counted, &[("counter", Invalid), ("tolerant-counter", Valid)]);
     assert_eq!(with(&edn(&counted), "pn-counter").verdict, Valid);
     check(&counted[..2], Invalid);
-    // A tolerant set forgets nothing on demand, so it explains nothing here.
+    // A tolerant set has no `remove`, so that model cannot explain this history.
     let removed = [late[0], (0, "remove", "7", "ok", "7"), late[1], late[2]];
     check(&removed, Invalid);
 }
@@ -108,11 +109,11 @@ fn what_additions_return_may_be_their_elements() {
     assert_eq!(judgement.verdict, Valid, "{:#?}", judgement.findings);
     assert!(judgement.notes.iter().any(|note| note.contains("returned")), "{:?}", judgement.notes);
     check(&reads(&read(&one)), Invalid);
-    // How many there are, which is not an element.
+    // The result is the number of added elements, not an element.
     let counted = [add("5", "1"), add("6", "1"), (1, "read", "nil", "ok", "[5 6]")];
     check(&counted, Valid);
     check(&[counted[0], counted[1], (1, "read", "nil", "ok", "[5]")], Invalid);
-    // 2 may be what was asked for second or what was made first.
+    // The 2 may be the argument of the second add or the result of the first.
     let open = [add("1", "2"), (2, "add", "2", "info", "nil"), (1, "read", "nil", "ok", "[2]")];
     let judgement = judged(&edn(&open), None, None, None);
     assert_eq!(judgement.verdict, Unknown);
@@ -128,13 +129,13 @@ fn numbers_that_all_additions_return_may_be_rows_that_changed() {
         &[("counter", Invalid), ("plain-counter", Valid)],
     );
     check(&[add(0, "1"), add(1, "1"), read("5")], Invalid);
-    // Revisions of the store's.
+    // The results are revisions of the store.
     decides(&[add(0, "105"), add(1, "106"), read("10")], &[("plain-counter", Valid)]);
-    // Numbers that can be the counter's are.
+    // Results that can be counter values are treated as such.
     let inc = |process, returned| (process, "inc", "nil", "ok", returned);
     check(&[inc(0, "1"), inc(1, "2"), inc(2, "2"), read("3")], Invalid);
     check(&[inc(0, "1"), inc(1, "2"), read("2")], Valid);
-    // The first number repeats its argument, and is one of them all the same.
+    // The first result equals its argument, but still counts as a counter value.
     let one = |returned| (0, "inc", "1", "ok", returned);
     check(&[one("1"), one("2"), one("2")], Invalid);
 }
@@ -147,10 +148,10 @@ fn a_queue_that_lost_everything_is_seen_by_who_finds_it_empty() {
     assert_eq!(total(&[put, empty]), Invalid);
     assert_eq!(total(&[put]), Vacuous);
     assert_eq!(total(&[empty, put]), Vacuous);
-    // Another consumer may hold what is left.
+    // Another consumer may hold the remaining element.
     assert_eq!(with(&edn(&[put, empty]), "unordered-queue").verdict, Vacuous);
     assert_eq!(with(&edn(&[put, empty]), "queue").verdict, Invalid);
-    // One that timed out may hold it.
+    // A dequeue that timed out may have taken the element.
     assert_eq!(total(&[put, (2, "dequeue", "nil", "info", "nil"), empty]), Vacuous);
 }
 

@@ -1,4 +1,5 @@
-//! Fields and answers that change what an operation means: each is checked, asked about, or listed.
+//! Tests fields and results that change the meaning of a key-value operation. Each must be checked,
+//! reported as ambiguous, or listed as ignored.
 
 use super::{check_file, check_file_with};
 use crate::formats::FieldNames;
@@ -6,8 +7,8 @@ use crate::judge::Judgement;
 use crate::model::ModelChoice;
 use crate::verdict::Verdict::{self, Invalid, Unknown, Valid};
 
-/// Operations one after the other, a second apart. Each is its function and the rest of its fields; the
-/// key is `k` unless it names one.
+/// Builds a file of sequential operations, one second apart. Each is given as its function followed
+/// by its other JSON fields; the key defaults to `k`.
 fn file(operations: &[&str]) -> String {
     let line = |(index, operation): (usize, &&str)| {
         let (f, fields) = operation.split_once(' ').unwrap_or((operation, r#""node":"n1""#));
@@ -40,7 +41,8 @@ fn assert_verdicts(cases: &[(Verdict, &[&str])]) {
     }
 }
 
-/// The verdict is unknown, and each of the two options that it names decides it.
+/// Asserts that the verdict is unknown, and that each of the two suggested `--fields` items gives
+/// the expected verdict.
 #[track_caller]
 fn assert_decided_by(text: &str, answers: [(&str, Verdict); 2]) {
     let judgement = check(text, "");
@@ -77,7 +79,7 @@ fn conditions_apply_to_changes() {
         (Invalid, &[r#"put "value":"a","xx":true"#, GET]),
         (Valid, &[tagged, replaced, r#"get "value":"b""#]),
         (Invalid, &[tagged, replaced, r#"put "value":"c","If-Match":"e1""#]),
-        // The value comes back, and its version does not.
+        // The value is written again, but with a new version.
         (
             Invalid,
             &[
@@ -140,7 +142,7 @@ fn ranges_and_lists_of_keys_are_one_step() {
         (Invalid, &[both, GET, r#"get "key":["j","k"],"value":[null,"a"]"#]),
         (Invalid, &[both, r#"delete "key":"a","range_end":"z","deleted":1"#, NONE]),
         (Valid, &[r#"put "key":["t",1],"value":5"#, r#"get "key":["t",1],"value":5"#]),
-        // The store may have had it before.
+        // Key `j` may have existed before the history began.
         (Unknown, &[PUT, r#"scan "key":"a","range_end":"z","value":{"j":"z","k":"a"}"#]),
     ]);
 }
@@ -205,7 +207,8 @@ fn a_column_groups_rows_into_transactions() {
     );
 }
 
-/// Many writes and reads in three formats, then operations with these fields.
+/// Builds a history in three formats: 1,500 plain operations, then a write and a read with the
+/// given fields.
 fn long_files(put: &str, get: &str) -> [String; 3] {
     let operations = || {
         let plain = (0..1_500).map(|index| (["write", "read"][index % 2], r#""value":1"#));

@@ -1,5 +1,5 @@
-//! Conditions, absence, expiry and ranges against a brute force that tries every order and every moment
-//! of expiry.
+//! Tests conditional writes, absent keys, expiry and ranges against a brute-force oracle that tries
+//! every order and every expiry time.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,8 @@ use crate::verdict::Verdict;
 
 const KEYS: [&str; 3] = ["a", "b", "c"];
 
-/// The value of each key, with the time from which it may expire. The ETag of value 7 is `e7`.
+/// The value of each key, with the earliest time at which it may expire. The ETag of value 7 is
+/// `e7`.
 type Store = BTreeMap<&'static str, (u64, Option<u64>)>;
 
 #[derive(Debug, Clone, Copy)]
@@ -44,7 +45,7 @@ struct Call {
     answer: Option<Value>,
 }
 
-/// Applies a request and returns the store's answer.
+/// Applies a request and returns the store's response.
 fn apply(store: &mut Store, call: &Call) -> Value {
     let held = store.get(call.key).map(|(value, _)| *value);
     match call.request {
@@ -68,7 +69,7 @@ fn apply(store: &mut Store, call: &Call) -> Value {
     }
 }
 
-/// Whether the calls that are left have an order, in which nothing happens before `now`.
+/// Returns whether the calls in `remaining` can be linearized with no step before `now`.
 fn has_order(store: &Store, now: u64, left: &[Call]) -> bool {
     let answered = || left.iter().filter(|call| call.answer.is_some());
     if answered().any(|call| call.end < now) {
@@ -89,7 +90,8 @@ fn has_order(store: &Store, now: u64, left: &[Call]) -> bool {
         })
 }
 
-/// The calls of a store that now and then forgets a key, goes back, or ignores a condition.
+/// Simulates a store that occasionally loses a key or reverts to an older state, and returns its
+/// calls.
 fn simulate(random: &mut ChaCha8Rng) -> Vec<Call> {
     let (mut store, mut older, mut calls) = (Store::new(), Store::new(), Vec::new());
     let n_keys = random.random_range(1..=3);
@@ -197,7 +199,7 @@ fn agrees_with_brute_force(seeds: std::ops::Range<u64>) {
         assert_ne!(judgement.verdict, wrong, "seed {seed}\n{file}{:#?}", judgement.findings);
         *counts.entry(judgement.verdict).or_default() += 1;
     }
-    // What stays unknown has a tag that nobody returned, or a value that nobody had written yet.
+    // Verdicts stay unknown only for an ETag that was never returned or a value not yet written.
     let count = |verdict| {
         100 * counts.get(&verdict).copied().unwrap_or_default() / (seeds.end - seeds.start)
     };

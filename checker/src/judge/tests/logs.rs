@@ -1,4 +1,4 @@
-//! What nodes say of themselves.
+//! Tests the rules on node logs: forbidden messages and leadership claims.
 
 use serde_json::json;
 
@@ -27,7 +27,7 @@ fn a_line_that_no_node_may_log_is_invalid_with_node_time_and_line() {
         Some(Class::Safety),
         "node n2 logged a forbidden message at 1.500 s: a RACE\\u{7}",
     );
-    // A fault that may end a node explains what it says when it ends, and nothing else.
+    // A fault that may crash a node excuses only a message that the node logs as it exits.
     let runs_on = good_but(|story| never(story, 1_500, true));
     check(&runs_on, Invalid, Some(Class::Safety), "node n2 logged");
     let gave_up = good_but(|story| {

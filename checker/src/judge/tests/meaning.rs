@@ -1,5 +1,5 @@
-//! What the histories of others mean: each rule that recognises something, with histories in which
-//! it must and must not.
+//! Tests the heuristics that interpret external histories, each with histories on which it must and
+//! must not fire.
 
 use crate::formats::{EdnValue, Order, ReadOptions, understand};
 use crate::judge::{Judgement, Judging, Traces, judge_interpretations, judge_interpretations_at};
@@ -22,7 +22,7 @@ pub(super) fn judged(
     judge_interpretations(&read.interpretations, Traces::Missing, &judging)
 }
 
-/// Operations one after the other, as EDN: process, function, argument, type, what was returned.
+/// Builds sequential operations as EDN from `(process, f, argument, type, result)` tuples.
 pub(super) fn edn(operations: &[(u32, &str, &str, &str, &str)]) -> String {
     let each = operations.iter().map(|(process, f, argument, kind, returned)| {
         format!(
@@ -38,7 +38,7 @@ pub(super) fn check(operations: &[(u32, &str, &str, &str, &str)], expected: Verd
     assert_eq!(judgement.verdict, expected, "{operations:?}\n{:#?}", judgement.findings);
 }
 
-/// The line of the first finding.
+/// Returns the message of the decisive finding, or an empty string if there is none.
 pub(super) fn message(judgement: &Judgement) -> &str {
     judgement.decisive().map_or("", |finding| &finding.message)
 }
@@ -50,12 +50,12 @@ fn a_lock_that_was_refused_changed_nothing_and_proves_nothing() {
             (0, "acquire", "nil", "ok", "true"),
             (1, "acquire", "nil", "ok", "false"),
             (0, "release", "nil", "ok", "true"),
-            // It may have timed out on a free lock.
+            // The attempt may have timed out although the lock was free.
             (1, "acquire", "nil", "ok", "false"),
         ],
         Valid,
     );
-    // Both have it, if nobody says that it runs out.
+    // Both clients hold the lock, which is a violation only if the model has no leases.
     for answer in ["true", "nil"] {
         let both = [(0, "acquire", "nil", "ok", answer), (1, "acquire", "nil", "ok", answer)];
         assert_eq!(judged(&edn(&both), None, None, Some(ModelChoice::Mutex)).verdict, Invalid);
@@ -72,7 +72,7 @@ fn a_compare_and_set_that_returned_false_was_refused_unless_registers_hold_boole
     ];
     check(&refused, Valid);
     check(&[refused[0], (0, "cas", "[1 2]", "ok", "true"), refused[2]], Invalid);
-    // What it found, or a revision of the store's.
+    // The 3 may be the value that the `cas` found or a revision of the store.
     check(&[refused[0], (0, "cas", "[5 2]", "ok", "3"), refused[2]], Unknown);
     check(&[refused[0], (0, "cas", "[1 2]", "ok", "\"OK\""), (0, "read", "nil", "ok", "2")], Valid);
     let with_booleans = [
@@ -92,12 +92,12 @@ fn a_number_that_an_increment_returned_is_the_old_or_the_new_value_throughout() 
     check(&[inc(0, "1"), inc(1, "2"), (0, "read", "nil", "ok", "2")], Valid);
     check(&[inc(0, "0"), inc(1, "1"), (0, "read", "nil", "ok", "2")], Valid);
     check(&[inc(0, "0"), inc(1, "2"), (0, "read", "nil", "ok", "2")], Invalid);
-    // One, back to zero, and one again.
+    // The counter goes to 1, back to 0, and to 1 again.
     check(
         &[inc(0, "1"), (0, "dec", "nil", "ok", "0"), inc(1, "1"), (0, "read", "nil", "ok", "1")],
         Valid,
     );
-    // A recorder that writes the argument again says nothing.
+    // A result that only echoes the argument carries no information.
     let add = |process| (process, "add", "1", "ok", "1");
     check(&[add(0), add(1), (0, "read", "nil", "ok", "2")], Valid);
 }
@@ -129,7 +129,7 @@ fn keys_stand_in_tuples_where_a_read_names_one() {
     ];
     check(&tuples, Valid);
     check(&[tuples[0], (1, "cas", "[:x 1 5]", "ok", "[:x 1 5]"), tuples[2]], Invalid);
-    // Perhaps one register that holds pairs.
+    // This may be a single register that holds pairs.
     check(&[tuples[0], tuples[1], (1, "read", "nil", "ok", "[:x 1]")], Unknown);
     check(
         &[tuples[0], (0, "write", "[:x 2]", "ok", "[:x 2]"), (1, "read", "nil", "ok", "[:x 1]")],
@@ -144,7 +144,7 @@ fn transactions_are_known_by_their_shape() {
         (1, "read", "[[:r 1 nil] [:r 2 nil]]", "ok", "[[:r 1 5] [:r 2 nil]]"),
     ];
     check(&skew, Valid);
-    // A stale read breaks nothing that anybody has promised.
+    // A stale read violates only some isolation levels, and none was specified.
     check(&[skew[0], (1, "read", "[[:r 1 nil]]", "ok", "[[:r 1 nil]]")], Unknown);
     check(
         &[
@@ -160,13 +160,14 @@ fn transactions_are_known_by_their_shape() {
         ],
         Unknown,
     );
-    // A register whose values look like transactions: its reads are invoked without one.
+    // A register whose values look like transactions is recognised by its reads, which are invoked
+    // without micro-operations.
     let register = [skew[0], (1, "read", "nil", "ok", "[[:w 1 5]]")];
     check(&register, Valid);
     check(&[register[0], (1, "read", "nil", "ok", "nil")], Invalid);
 }
 
-/// Two writes of 5 hide which one was read. A read of what was there before is only late.
+/// Two writes of 5 make the read ambiguous. A later read of the initial state is merely stale.
 #[test]
 fn values_written_twice_accuse_no_store_that_promised_less() {
     let twice = [
@@ -198,9 +199,9 @@ fn the_initial_value_is_not_guessed() {
     assert!(message(&judgement).contains("`--init 0`"), "{}", message(&judgement));
     assert_eq!(judged(&edn(&begins_at_zero), Some("0"), None, None).verdict, Valid);
     assert_eq!(judged(&edn(&begins_at_zero), Some("nil"), None, None).verdict, Invalid);
-    // Invalid whatever it begins with.
+    // This history is invalid for every initial value.
     check(&[begins_at_zero[0], begins_at_zero[1], (0, "read", "nil", "ok", "0")], Invalid);
-    // Inside a transaction too.
+    // The same holds inside a transaction.
     let txn = [
         (0, "txn", "[[:r 1 nil] [:w 2 3]]", "ok", "[[:r 1 0] [:w 2 3]]"),
         (0, "txn", "[[:r 2 nil]]", "ok", "[[:r 2 3]]"),
@@ -269,7 +270,7 @@ fn times_and_lines_that_contradict_each_other_are_both_judged() {
             "the file's own times: {witness}"
         );
     }
-    // Both say the same, so nothing is in question.
+    // Both orders give the same verdict, so there is no ambiguity.
     let valid = PAIRS.replace(
         "\"process\":2,\"f\":\"read\",\"value\":11",
         "\"process\":2,\"f\":\"read\",\"value\":22",
@@ -307,8 +308,8 @@ fn whoever_invokes_is_a_client() {
         Valid,
         "a nemesis writes nothing"
     );
-    // After an unknown outcome a name goes on as another process, and the first operation stays
-    // open.
+    // After an unknown outcome, a named client continues as a new process, and its first operation
+    // stays indeterminate.
     let goes_on = r#"{"time":1,"type":"invoke","process":"alice","f":"write","value":1}
 {"time":2,"type":"info","process":"alice","f":"write","value":1}
 {"time":3,"type":"invoke","process":"alice","f":"read"}
@@ -370,7 +371,7 @@ fn transactions_need_no_name_and_other_operations_do() {
 
 #[test]
 fn a_store_may_answer_in_its_own_words() {
-    // Fencing tokens, scripts that answer 1 and 0, revisions.
+    // Results may be fencing tokens, the 1 and 0 of a script, or revisions.
     check(
         &[
             (0, "acquire", "nil", "ok", "7"),
@@ -382,7 +383,7 @@ fn a_store_may_answer_in_its_own_words() {
     check(&[(0, "acquire", "nil", "ok", "1"), (1, "acquire", "nil", "ok", "0")], Unknown);
     check(&[(0, "write", "1", "ok", "\"OK\""), (0, "read", "nil", "ok", "1")], Valid);
     check(&[(0, "write", "1", "ok", "5"), (0, "read", "nil", "ok", "1")], Unknown);
-    // Additions that repeat their argument say nothing, beside increments that return a number.
+    // Additions that echo their argument carry no result, even when increments return one.
     check(
         &[(0, "inc", "nil", "ok", "1"), (1, "add", "-1", "ok", "-1"), (2, "inc", "nil", "ok", "1")],
         Valid,
@@ -457,10 +458,10 @@ fn a_field_of_an_unknown_name_may_be_the_key() {
     assert_eq!(judgement.verdict, Unknown, "{said}");
     assert!(said.contains("valid with `--fields key=sku`"), "{said}");
     assert!(said.contains("invalid with `--fields ignore=sku`"), "{said}");
-    // One that is lost in either reading, and a field that is the same everywhere.
+    // The first case is invalid in both interpretations; in the second, the field is constant.
     assert_eq!(sold("milk", 9).verdict, Invalid);
     assert_eq!(sold("tea", 3).verdict, Invalid);
-    // A read that sees what was written beside another word tells that it is not a key.
+    // A read that observes a write with another `sku` shows that the field is not a key.
     assert_eq!(sold("milk", 4).verdict, Valid);
 }
 
@@ -478,7 +479,7 @@ fn a_counter_in_transactions_may_begin_with_any_number() {
     assert!(message(&asked).contains("`--init 7`"), "{}", message(&asked));
     assert_eq!(judged(&later, Some("7"), None, None).verdict, Valid);
     assert_eq!(judged(&later, Some("nil"), None, None).verdict, Invalid);
-    // Whatever it began with, one addition was lost.
+    // One addition was lost, whatever the initial value.
     let lost = judged(&counted("[[:inc :c 8]]", "[[:inc :c 8]]"), None, None, None);
     let said = format!("{:?}", lost.findings);
     assert!(lost.verdict == Unknown && said.contains("specify it with `--level`"), "{said}");
@@ -498,7 +499,7 @@ fn what_an_increment_returns_can_be_named() {
     let verdict = |model| judged(&text, None, None, Some(model)).verdict;
     assert_eq!(verdict(ModelChoice::PlainCounter), Valid);
     assert_eq!(verdict(ModelChoice::Counter), Invalid);
-    // A level beside the model counts, and plain counters have none.
+    // A level also applies together with a model, but non-transactional counters have no levels.
     let at_level = |text: &str| {
         let read = understand(text.as_bytes(), &ReadOptions::default(), None).unwrap();
         let judging = Judging { model: Some(ModelChoice::PlainCounter), ..Judging::default() };

@@ -1,14 +1,14 @@
-//! Every combination of verdicts, of complete and of interrupted runs.
+//! Tests every combination of verdicts, for complete and for interrupted runs.
 
 use serde_json::json;
 
 use super::{Story, good_but, judged};
 use crate::verdict::Verdict;
 
-/// A change that makes a good run worth something else.
+/// A change to a valid run that alters its verdict.
 type Cause = fn(&mut Story);
 
-/// What makes a good run have each verdict, weakest first; each is independent of the others.
+/// An independent cause for each verdict, from the weakest verdict to the strongest.
 const CAUSES: [(Verdict, Cause); 4] = [
     (Verdict::Vacuous, |story| {
         story.header.as_mut().unwrap()["requested"] = json!(["partition", "kill"])
@@ -30,7 +30,7 @@ fn the_strongest_of_several_verdicts_wins_and_every_rule_is_still_heard() {
                 story.end = Some(end);
                 causes.iter().for_each(|(_, cause)| cause(story));
             });
-            // What is missing from a prefix may just not have come yet.
+            // An interrupted run is not vacuous, as the missing evidence might have come later.
             let counts = |verdict: &Verdict| *verdict != Verdict::Vacuous || end == "complete";
             let mut expected: Vec<Verdict> =
                 causes.iter().map(|(verdict, _)| *verdict).filter(counts).collect();

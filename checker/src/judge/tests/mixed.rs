@@ -1,4 +1,4 @@
-//! Several workloads side by side.
+//! Tests histories that mix several workloads.
 
 use serde_json::{Value, json};
 
@@ -6,8 +6,8 @@ use crate::history::History;
 use crate::judge::{Judgement, Traces, judge};
 use crate::verdict::Verdict::{self, Invalid, Unknown, Valid};
 
-/// A register on process 0, and beside it a counter on process 1 and a set on process 2. Both have a key
-/// of the same name as the register.
+/// Checks a history with a register on client 0, a counter on client 1 and a set on client 2, all
+/// using the key `k`. `counter` and `set` are the results of the final reads.
 fn judged(counter: i64, set: &[i64], unpromised: bool) -> Judgement {
     let parts = json!([
         {"workload": "register", "seats": [[0, 1]]},
@@ -24,7 +24,7 @@ fn judged(counter: i64, set: &[i64], unpromised: bool) -> Judgement {
 fn by_header(header: Value, counter: i64, set: &[i64]) -> Judgement {
     let mut lines = vec![header];
     let mut time = 0;
-    // The second life of each client has another number.
+    // Processes 3 to 5 are the second incarnations of clients 0 to 2.
     for (process, f, asked, seen) in [
         (0, "write", json!(7), json!(7)),
         (1, "add", json!(1), json!(1)),

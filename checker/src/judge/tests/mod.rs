@@ -1,4 +1,5 @@
-//! Every rule both ways, and every combination of verdicts, on small histories made for it.
+//! Tests that each check rule passes and fails when it should, and how verdicts combine, on small
+//! purpose-built histories.
 
 mod account;
 mod answers;
@@ -32,7 +33,7 @@ fn judged(story: &Story) -> Judgement {
     judge(&History::read(story.text().as_bytes()).unwrap(), Traces::AtHand(&NodeTraces::default()))
 }
 
-/// The judgement of a foreign file, read with these items of `--fields`.
+/// Checks an external history file, read with the given `--fields` value.
 fn check_file(file: &[u8], fields: &str) -> Result<Judgement, String> {
     check_file_with(file, fields.parse()?, None)
 }
@@ -48,7 +49,7 @@ fn check_file_with(
     Ok(judge_interpretations_at(&read.interpretations, Traces::Missing, &judging, level))
 }
 
-/// A story that differs from a good run in one thing.
+/// Returns the valid run with `change` applied to it.
 fn good_but(change: impl FnOnce(&mut Story)) -> Story {
     let mut story = Story::good();
     change(&mut story);

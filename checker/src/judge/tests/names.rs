@@ -1,11 +1,12 @@
-//! Files whose fields have other names: what is asked can be typed, and no unknown name accuses a
-//! store that works.
+//! Tests files with unfamiliar field names: each suggested `--fields` option must work as printed,
+//! and no unknown name may cause a false positive.
 
 use crate::formats::{ReadOptions, understand};
 use crate::judge::{Judging, Traces, judge_interpretations};
 use crate::verdict::Verdict::{self, Invalid, Unknown, Valid};
 
-/// The verdict and all that is said, with these options in a row; the text of a refusal.
+/// Checks `text` with the given `--fields` value. Returns the verdict with all messages and notes,
+/// or the read error.
 fn told(text: &str, fields: &str) -> Result<(Verdict, String), String> {
     let options = ReadOptions { fields: fields.parse().unwrap(), ..ReadOptions::default() };
     let read = understand(text.as_bytes(), &options, None).map_err(|error| error.to_string())?;
@@ -17,7 +18,7 @@ fn told(text: &str, fields: &str) -> Result<(Verdict, String), String> {
     Ok((judgement.verdict, said.chain(read.notes).collect::<Vec<_>>().join("\n")))
 }
 
-/// What is proposed first.
+/// Returns the value of the first `--fields` option that `messages` suggest.
 fn proposed(said: &str) -> String {
     let (_, option) = said.split_once("`--fields ").unwrap_or_else(|| panic!("{said}"));
     option.split('`').next().unwrap_or_default().trim_matches('\'').to_owned()
@@ -28,7 +29,8 @@ fn verdict(text: &str, fields: &str) -> Verdict {
     told(text, fields).unwrap_or_else(|error| panic!("{error}\n{text}")).0
 }
 
-/// Whether the answer is unknown and names options that end in these verdicts.
+/// Asserts that the verdict is unknown, and that each suggested `--fields` value gives the expected
+/// verdict.
 #[track_caller]
 fn asks(text: &str, answers: &[(&str, Verdict)]) {
     let (said_verdict, said) = told(text, "").unwrap_or_else(|error| panic!("{error}\n{text}"));
@@ -56,7 +58,7 @@ fn the_option_is_filled_in_for_names_of_any_language() {
     }
     assert_eq!(verdict(&lines("x"), &option), Valid);
     assert_eq!(verdict(&lines("y"), &option), Invalid);
-    // One field that is left has the values, and a lock needs none.
+    // A single remaining field is suggested as the value; a lock needs no value.
     let queue = r#"{"start":1,"end":2,"client":0,"op":"enqueue","item":"x"}"#;
     let both = format!("{queue}\n{}\n", queue.replace("enqueue", "dequeue"));
     assert_eq!(proposed(&told(&both, "").unwrap_err()), "value=item");
@@ -72,7 +74,7 @@ fn the_option_is_filled_in_for_names_of_any_language() {
 
 #[test]
 fn a_begin_alone_proves_no_order() {
-    // The write went on while others read.
+    // The write may have lasted through the reads.
     let row = |start: u64, client: u64, op: &str, value: &str| {
         format!(
             "{{\"start\":{start},\"latency\":9,\"client\":{client},\"op\":\"{op}\",\"value\":{value}}}\n"
@@ -81,7 +83,7 @@ fn a_begin_alone_proves_no_order() {
     let late = [row(5, 0, "write", "1"), row(10, 1, "read", "null"), row(30, 1, "read", "1")];
     assert_eq!(verdict(&late.concat(), "ignore=latency"), Valid);
     assert_eq!(verdict(&late.concat(), "begin=start,ignore=latency"), Valid);
-    // Whoever does one thing at a time had ended the first write.
+    // A sequential client must have completed its first write before its second.
     let lost = [row(5, 0, "write", "1"), row(10, 0, "write", "2"), row(20, 0, "read", "1")];
     asks(&lost.concat().replace("\"latency\":9,", ""), &[("begin=start", Invalid)]);
 }
@@ -99,11 +101,11 @@ fn an_unknown_field_may_say_that_an_operation_failed() {
     let remark = [r#","remark":null"#, r#","remark":"timed out""#, r#","remark":null"#];
     asks(&rows(remark, 1), &[("error=remark", Valid), ("ignore=remark", Invalid)]);
     assert_eq!(verdict(&rows(remark, 2), ""), Valid);
-    // Nobody read what was written, whatever failed.
+    // No operation wrote 7, so the read is invalid whichever operations failed.
     assert_eq!(verdict(&rows(remark, 7), ""), Invalid);
     let fine = [r#","fine":true"#, r#","fine":false"#, r#","fine":true"#];
     asks(&rows(fine, 1), &[("outcome=fine", Valid), ("ignore=fine", Invalid)]);
-    // A field that is the same everywhere tells nothing.
+    // A field with a constant value carries no information.
     assert_eq!(verdict(&rows([r#","fine":true"#; 3], 1), ""), Invalid);
     for known in [
         [r#","acked":true"#, r#","acked":false"#, r#","acked":true"#],
@@ -112,7 +114,7 @@ fn an_unknown_field_may_say_that_an_operation_failed() {
     ] {
         assert_eq!(verdict(&rows(known, 1), ""), Valid, "{known:?}");
     }
-    // Words that only the program knows are asked for.
+    // Application-specific outcome codes lead to a suggested option.
     for words in [
         [r#","code":0"#, r#","code":14"#, r#","code":0"#],
         [r#","outcome":"yes""#, r#","outcome":"no""#, r#","outcome":"yes""#],
@@ -146,7 +148,7 @@ fn an_unknown_field_may_be_the_key_or_a_part_of_it() {
     };
     asks(&lines(["3", "4", "3"], edn), &[("key=shelf", Valid), ("ignore=shelf", Invalid)]);
     assert_eq!(verdict(&lines(["3", "3", "3"], edn), ""), Invalid);
-    // Words under `code` are no outcomes.
+    // Arbitrary strings in a `code` field are not outcomes.
     let code = [r#","code":"tea""#, r#","code":"rum""#, r#","code":"tea""#];
     asks(&lines(code, json), &[("key=code", Valid), ("ignore=code", Invalid)]);
 }

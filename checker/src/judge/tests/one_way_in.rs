@@ -1,5 +1,5 @@
-//! A header that declares nothing, an encoding, compression and other names of fields never change the
-//! verdict of a foreign file.
+//! Tests that an empty header, the encoding, compression and renamed fields never change the
+//! verdict on an external file.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -23,7 +23,7 @@ enum Notation {
     Table,
 }
 
-/// The names that can be replaced, each with its word in `--fields`.
+/// The field names that may be replaced, each with its role in `--fields`.
 const ROLES: [(&str, &str); 14] = [
     ("time", "time"),
     ("type", "type"),
@@ -41,7 +41,7 @@ const ROLES: [(&str, &str); 14] = [
     ("nx", "if_absent"),
 ];
 
-/// A few operations with the habits of other recorders, and perhaps a feed.
+/// Generates a few operations in the style of other recorders, sometimes with a change feed.
 fn lines(random: &mut ChaCha8Rng, notation: Notation) -> Vec<Line> {
     let [read, write] = [["read", "write"], ["get", "put"]][random.random_range(0..2)];
     let has_feed = notation != Notation::Table && random.random_bool(0.3);
@@ -129,7 +129,8 @@ fn edn(name: &str, value: &Value) -> String {
     }
 }
 
-/// The file, with some names replaced and some of those put into the object `box`, and its `--fields`.
+/// Renders the file and the `--fields` value that reads it. Fields in `renamed` get new names, and
+/// those flagged `true` move into a nested object `box`.
 fn write(lines: &[Line], notation: Notation, renamed: &[(&str, bool)]) -> (String, String) {
     let names: BTreeSet<&str> = lines.iter().flatten().map(|(name, _)| *name).collect();
     let is_nested = |name: &str| renamed.contains(&(name, true)) && notation != Notation::Table;
@@ -191,7 +192,7 @@ fn keep_their_verdicts(seeds: std::ops::Range<u64>) {
         let renamed =
             ROLES.map(|(name, _)| random.random_bool(0.5).then(|| (name, random.random_bool(0.4))));
         let mut renamed: Vec<(&str, bool)> = renamed.into_iter().flatten().collect();
-        // `--fields` names the fields of operations, and beside rows only feeds have these.
+        // `--fields` maps only fields of operations. In the row format, only feed lines have these.
         renamed.retain(|(name, _)| {
             notation != Notation::Rows || !["time", "type", "process"].contains(name)
         });

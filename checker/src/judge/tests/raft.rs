@@ -1,5 +1,5 @@
-//! Raft traces beside a history: liveness after the heal, and rare states that a run must have
-//! reached.
+//! Tests the checks that combine Raft traces with a history: liveness after the heal, and rare
+//! states that a run must reach.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +11,14 @@ use crate::judge::{Class, Judgement, Traces, judge};
 use crate::trace::NodeTraces;
 use crate::verdict::Verdict::{Invalid, Unknown, Vacuous, Valid};
 
-/// Node, time in milliseconds of the history, kind, fields.
+/// A trace event: node, history time in milliseconds, kind and other fields.
 type Row = (&'static str, u64, &'static str, Value);
 
 fn row(node: &'static str, time_ms: u64, kind: &'static str, fields: Value) -> Row {
     (node, time_ms, kind, fields)
 }
 
-/// Two votes and a leader.
+/// Returns the events of an election: two votes for `node`, which then becomes leader.
 fn elected(node: &'static str, other: &'static str, term: u64, time_ms: u64) -> [Row; 3] {
     [
         row(node, time_ms, "hard", json!({"term": term, "vote": node})),
@@ -27,7 +27,7 @@ fn elected(node: &'static str, other: &'static str, term: u64, time_ms: u64) -> 
     ]
 }
 
-/// The text of each node's trace; the row's place is its stamp.
+/// Builds the traces of three nodes from `rows`. Each row's position is its Lamport timestamp.
 fn traces(rows: &[Row]) -> NodeTraces {
     let mut texts: BTreeMap<&str, (String, u64)> = BTreeMap::new();
     let start = json!({
@@ -56,7 +56,7 @@ fn traces(rows: &[Row]) -> NodeTraces {
 fn traced(change: impl FnOnce(&mut Story)) -> Story {
     good_but(|story| {
         story.header.as_mut().expect("the story has a header")["traces"] = json!(true);
-        // A client that tried something during the fault.
+        // A client attempts an operation during the fault.
         let line = |index: u64, time_ms: u64, kind: &str| json!({"index": index, "time": time_ms * 1_000_000, "type": kind, "process": 99, "f": "read", "key": "k", "value": null});
         story.operations.extend([line(99_000, 1_500, "invoke"), line(99_001, 1_600, "fail")]);
         change(story);
@@ -81,7 +81,7 @@ fn a_broken_raft_rule_is_a_safety_violation_with_what_is_around_it() {
     assert_eq!(&read, finding);
 }
 
-/// A run that the online check stopped at two leaders of one term.
+/// Returns a run that the online checker stopped because of two leaders in one term.
 fn stopped() -> Story {
     traced(|story| {
         story.end = Some("violation");
@@ -110,7 +110,7 @@ fn a_broken_rule_that_only_the_online_check_saw_is_unknown() {
          confirm";
     assert_eq!((judgement.verdict, judgement.findings[0].message.as_str()), (Unknown, message));
 
-    // A stale read of a client does not prove it either.
+    // A client's stale read does not confirm the trace violation either.
     let mut stale = stopped();
     stale.stale_read();
     let judgement = judged(&stale, &elected("n1", "n2", 1, 1));
@@ -130,7 +130,7 @@ fn a_broken_rule_that_was_seen_online_is_unknown_where_the_traces_are_not_at_han
     );
 }
 
-/// The marks of the good story's fault: it is in force from 1.0 s to 2.0 s.
+/// Sets the node and link state that the run's fault causes from 1.0 s to 2.0 s.
 fn state_of_the_fault(story: &mut Story, state: &Value) {
     story.stage("applied", |value| value["resolved"] = json!({"resolved": {"state": state}}));
 }

@@ -1,4 +1,4 @@
-//! Histories of other tools, and lines that are damaged or foreign.
+//! Tests the check of external histories, and of histories with corrupt or unrecognised lines.
 
 use serde_json::json;
 
@@ -28,7 +28,7 @@ fn a_foreign_history_is_vacuous_only_if_nothing_in_it_concludes() {
         None,
         "no operation in this history returned a result that can be checked",
     );
-    // Its first operation is a write, which says nothing of the register.
+    // The only operation is a write, which observes nothing about the register.
     check(
         &foreign(&|story| story.warm_up = 1),
         Vacuous,

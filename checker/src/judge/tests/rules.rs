@@ -1,4 +1,4 @@
-//! Each rule both ways.
+//! Tests that each rule of the run check both passes and fails when it should.
 
 use serde_json::json;
 
@@ -6,7 +6,7 @@ use super::{Story, good_but, judged};
 use crate::judge::Class;
 use crate::verdict::Verdict::{self, *};
 
-/// The story's verdict, and that the finding which decides it says `words`.
+/// Asserts the run's verdict, and the class and a substring of its decisive finding.
 #[track_caller]
 pub(super) fn check(story: &Story, verdict: Verdict, class: Option<Class>, words: &str) {
     let judgement = judged(story);

@@ -1,30 +1,32 @@
-//! A run as a story of a few facts, told as the lines of a history.
+//! Builds the history of a test run from a few adjustable facts.
 
 use serde_json::{Value, json};
 
 use crate::history::mark::Header;
 
-/// A run of three nodes under one partition. Each field can be changed before it is told.
+/// A run of three nodes with one partition. Tests change its fields and then render it as a
+/// history.
 #[derive(Debug, Clone)]
 pub(super) struct Story {
-    /// Fields of the header; `None` tells the story without one, as a foreign file.
+    /// The header's fields. `None` omits the header, as in an external history.
     pub(super) header: Option<Value>,
-    /// Operations before the storm, half of them writes of a new value and half reads of it.
+    /// Number of operations before the fault phase: alternating writes of a new value and reads of
+    /// it.
     pub(super) warm_up: u64,
-    /// The same after it.
+    /// Number of such operations after the fault phase.
     pub(super) recovery: u64,
-    /// The nodes that answer a final read of the only key, with the type of the answer.
+    /// The nodes that receive a final read of the only key, each with the completion type.
     pub(super) final_reads: Vec<(&'static str, &'static str)>,
-    /// Time in milliseconds, process, f, value.
+    /// Non-client events as `(time in milliseconds, process, f, value)`.
     pub(super) marks: Vec<(u64, &'static str, &'static str, Value)>,
-    /// How it ends; `None`: cut.
+    /// The reason in the end event. `None` omits the event, as in a truncated history.
     pub(super) end: Option<&'static str>,
-    /// Whole lines of clients, put before the final reads.
+    /// Extra client events as complete JSON lines, inserted before the final reads.
     pub(super) operations: Vec<Value>,
 }
 
 impl Story {
-    /// A run that is valid and proves something.
+    /// Returns a run that is valid and not vacuous.
     pub(super) fn good() -> Story {
         let mut story = Story {
             header: Some(
@@ -56,7 +58,7 @@ impl Story {
         story
     }
 
-    /// One injection with these stages, each with a probe that says yes.
+    /// Adds the given stages of one fault injection, each with a successful probe.
     pub(super) fn fault(&mut self, id: u64, kind: &'static str, stages: &[(u64, &'static str)]) {
         for &(time_ms, stage) in stages {
             self.marks.push((
@@ -68,7 +70,7 @@ impl Story {
         }
     }
 
-    /// Changes the value of the first mark of this stage.
+    /// Edits the value of the first fault event of this stage.
     pub(super) fn stage(&mut self, stage: &str, change: impl FnOnce(&mut Value)) {
         let mark = self
             .marks
@@ -78,7 +80,7 @@ impl Story {
         change(&mut mark.3);
     }
 
-    /// Removes all marks of this stage.
+    /// Removes all fault events of this stage.
     pub(super) fn without_stage(&mut self, stage: &str) {
         self.marks.retain(|mark| mark.3["stage"] != stage);
     }
@@ -88,12 +90,12 @@ impl Story {
     }
 
     pub(super) fn ready(&mut self, node: &str, at: &str, ok: bool, time_ms: u64) {
-        // The recovery's bound is 400 ms long and begins after the heal was asked for at 2 s.
+        // The recovery deadline is 400 ms, and starts after the heal was requested at 2 s.
         let value = json!({"node": node, "at": at, "ok": ok, "after_ms": 400, "reason": "refused", "log_tail": ["up", "down"]});
         self.finding("ready", time_ms, value);
     }
 
-    /// The last answer of this node to this wait becomes no.
+    /// Marks the node's readiness check at `at` (such as `start` or `recovery`) as failed.
     pub(super) fn not_ready(&mut self, node: &str, at: &str) {
         let mark = self
             .marks
@@ -108,8 +110,8 @@ impl Story {
         self.finding("exit", time_ms, value);
     }
 
-    /// A write on process 50 that is acknowledged, and a later read on process 51 that sees the
-    /// value before it.
+    /// Adds two acknowledged writes by process 50 and a later read by process 51 of the first
+    /// value.
     pub(super) fn stale_read(&mut self) {
         for (time_ms, kind, process, f, value) in [
             (2_600_u64, "invoke", 50, "write", json!(9_001)),
@@ -125,7 +127,7 @@ impl Story {
         self.final_read_of("stale", json!(9_002));
     }
 
-    /// An operation that no register knows on a key of its own.
+    /// Adds an operation that registers do not support, on a separate key.
     pub(super) fn foreign_operation(&mut self) {
         for (time_ms, kind) in [(2_610_u64, "invoke"), (2_611, "ok")] {
             let time_ns = time_ms * 1_000_000;
@@ -135,7 +137,7 @@ impl Story {
         self.final_read_of("foreign", json!(7));
     }
 
-    /// One value written twice to a key of its own, and a read of it.
+    /// Adds two writes of one value to a separate key, and a read of that value.
     pub(super) fn value_written_twice(&mut self) {
         for (time_ms, kind, f, value) in [
             (2_610_u64, "invoke", "write", json!(7)),
@@ -159,7 +161,7 @@ impl Story {
         }
     }
 
-    /// The lines of the history.
+    /// Renders the run as a history in JSON lines.
     pub(super) fn text(&self) -> String {
         let mut lines: Vec<Value> = Vec::new();
         let mut written = 0;
@@ -197,8 +199,8 @@ impl Story {
         for (index, line) in lines.iter_mut().enumerate() {
             line["index"] = json!(index);
         }
-        // As a header proper: it is known by its first field, which a bare JSON object does not
-        // keep.
+        // Serialise through `Header`: a header is recognised by its first field, and a plain JSON
+        // object does not keep the field order.
         let header = self.header.clone().map(|header| {
             serde_json::from_value::<Header>(header).expect("the story's header is one")
         });

@@ -1,4 +1,4 @@
-//! Names that nobody knows.
+//! Tests the suggestions for histories with unknown function names.
 
 use super::meaning::{edn, judged, message};
 use crate::verdict::Verdict::Unknown;
@@ -30,7 +30,7 @@ fn what_nobody_knows_is_asked_with_the_objects_that_it_may_be() {
     assert!(!said.contains("a lock"), "{said}");
     let said = asked(&[(0, "give", "3", "ok", "3"), (0, "all", "nil", "ok", "[3]")]);
     assert!(said.contains("for a set, type `--fields add=give,read=all`"), "{said}");
-    // A lock that nobody releases proves nothing, and a counter returns numbers.
+    // A lock needs both an acquire and a release, and a counter must return numbers.
     let said = asked(&[(0, "toggle", "nil", "ok", "nil")]);
     assert!(said.contains("map them with `--fields …=toggle`"), "{said}");
     let said = asked(&[(0, "open", "nil", "ok", "nil"), (0, "look", "nil", "ok", ":open")]);

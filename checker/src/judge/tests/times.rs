@@ -1,10 +1,10 @@
-//! What the times of other recorders prove, and what they do not.
+//! Tests which order the timestamps of other recorders do and do not establish.
 
 use super::answers::check;
 use crate::formats::{ReadOptions, understand};
 use crate::verdict::Verdict::{Invalid, Unknown, Valid};
 
-/// One line for each operation: client, function, value, and the fields for its times.
+/// Builds one JSON line per operation from `(client, f, value, time fields)`.
 fn lines(operations: &[(u32, &str, &str, &str)]) -> String {
     let line = |(client, f, value, times): &(u32, &str, &str, &str)| {
         format!("{{\"client\":{client},\"op\":\"{f}\",\"value\":{value},{times}}}\n")
@@ -12,7 +12,7 @@ fn lines(operations: &[(u32, &str, &str, &str)]) -> String {
     operations.iter().map(line).collect()
 }
 
-/// A write of 1, and a read of nothing by another client.
+/// Builds a write of 1 and another client's read of null, with the given time fields.
 fn missed(write: &str, read: &str) -> String {
     lines(&[(0, "write", "1", write), (1, "read", "null", read)])
 }
@@ -57,7 +57,7 @@ fn the_largest_number_of_any_type_says_that_nothing_returned() {
         check(&of(never, early), "", Valid, "");
     }
     check(&of("2147483646", early), "", Invalid, "");
-    // A time like the others.
+    // If another time is larger, the value is an ordinary time.
     check(&of("2147483647", r#""start":4,"end":2147483650"#), "", Invalid, "");
 }
 

@@ -1,4 +1,5 @@
-//! The nodes' traces beside a history: judged if they are whole, missed if they should be there.
+//! Tests how node traces affect a run's verdict: complete traces are checked, and missing ones are
+//! reported.
 
 use serde_json::json;
 
@@ -11,7 +12,7 @@ use crate::verdict::Verdict::{Invalid, Unknown, Valid};
 const START: &str = r#"{"node":"NODE","incarnation":1,"seq":0,"mono_ns":5,"lamport":1,"kind":"start","n":3,"r":2,"w":2,"write_back":true,"versions":"quorum","members":["n1","n2","n3"],"mono_offset_ns":0}"#;
 const PUT_17: &str = r#"{"node":"NODE","incarnation":1,"seq":1,"mono_ns":2000000005,"lamport":9,"kind":"put","key":"k","version":[1,"n1",1,1],"value_id":"17","durable":true}"#;
 
-/// The good story of nodes that write traces.
+/// Returns the valid run with node traces enabled and `change` applied.
 fn traced(change: impl FnOnce(&mut Story)) -> Story {
     good_but(|story| {
         let header = story.header.as_mut().expect("the story has a header");
@@ -21,7 +22,8 @@ fn traced(change: impl FnOnce(&mut Story)) -> Story {
     })
 }
 
-/// Judges a story with these lines in its nodes' traces; nodes that are not named have no file.
+/// Checks a run with these lines in its nodes' traces. Nodes that are not listed have no trace
+/// file.
 fn judged_with(story: &Story, traces: &[(&str, &[&str])]) -> Judgement {
     let mut at_hand = NodeTraces::default();
     for (node, lines) in traces {
@@ -132,8 +134,8 @@ fn a_bare_file_of_a_run_with_traces_says_what_it_was_judged_without() {
     );
 }
 
-/// Of two files read one after the other while the nodes run, the first may lack what the second
-/// rests on.
+/// If traces are read while the nodes still run, an earlier file may lack events that a later file
+/// depends on.
 #[test]
 fn traces_of_a_run_that_has_not_ended_are_not_searched_for_what_is_missing() {
     let done = r#"{"node":"NODE","incarnation":1,"seq":1,"mono_ns":9,"lamport":9,"kind":"done","op":"n1/1/1","f":"put","key":"k","outcome":"ok","version":[1,"n1",1,1],"acks":["n2","n3"]}"#;

@@ -1,4 +1,4 @@
-//! When a run proves nothing.
+//! Tests the rules that make a run vacuous.
 
 use serde_json::json;
 
@@ -166,8 +166,8 @@ fn vacuity_d_asks_for_a_positive_probe_of_every_injection() {
     );
 }
 
-/// The good story, whose fault came to this state of the world; nobody asks anything while it is in
-/// force.
+/// Returns the valid run with a fault that causes `state`. No client invokes an operation while the
+/// fault is active.
 fn idle_under(state: serde_json::Value) -> Story {
     good_but(|story| {
         story
@@ -205,7 +205,7 @@ fn vacuity_e_asks_nothing_where_silence_may_be_honest() {
     ] {
         check(&idle_under(lost), Valid, None, "");
     }
-    // Both clients wait for an answer all along.
+    // Both clients wait for a response throughout the fault.
     let mut held_up = idle_under(json!({"down": ["n2"]}));
     for process in [40, 41] {
         for (time_ms, kind) in [(990_u64, "invoke"), (2_100, "info")] {
@@ -215,7 +215,7 @@ fn vacuity_e_asks_nothing_where_silence_may_be_honest() {
         }
     }
     check(&held_up, Valid, None, "");
-    // Two faults of which each leaves a majority, but not both.
+    // Each of the two faults leaves a majority, but together they do not.
     let mut both = idle_under(json!({"down": ["n1"]}));
     for (time_ms, stage) in [
         (1_001, "asked"),

@@ -1,5 +1,5 @@
-//! Clients that return more than the value, or less: each history also with a violation, and where
-//! the same answers are the store's.
+//! Tests clients that wrap or re-encode values. Each case is also tested with a real violation, and
+//! with results that must be blamed on the store.
 
 use super::meaning::{check, edn, judged, message};
 use crate::formats::{ReadOptions, Spellings, understand};
@@ -8,7 +8,8 @@ use crate::verdict::Verdict::{self, Invalid, Unknown, Valid};
 
 type Row<'a> = (u32, &'a str, &'a str, &'a str, &'a str);
 
-/// Without an option the answer is unknown and names both; with `--values alike` it is this one.
+/// Asserts that the verdict is unknown and suggests `--values exact`, and that `--values alike`
+/// gives the verdict `alike`.
 #[track_caller]
 fn decides(operations: &[Row<'_>], alike: Verdict) {
     let text = edn(operations);
@@ -43,12 +44,12 @@ fn a_register_may_be_read_with_more_around_it() {
         [r#""7\n""#, r#""8\n""#],
         [r#""{\"value\":7}""#, r#""{\"value\":8}""#],
         [r#"["7"]"#, r#"["8"]"#],
-        // The bytes of text.
+        // The value's text as a list of bytes.
         ["[55]", "[56]"],
     ] {
         decides(&[write("7"), read(one), write("8"), read(two)], Valid);
         check(&[write("7"), read(one), write("8"), read(one)], Invalid);
-        // Another client returned it as it was written.
+        // One read returns the value exactly as written, so the wrapped one is suspect.
         check(
             &[write("7"), read("7"), write("8"), read(two)],
             if two == r#""8\n""# { Unknown } else { Invalid },
@@ -72,7 +73,7 @@ fn a_register_that_holds_nothing_may_be_read_as_something_empty() {
         assert_eq!(judgement.verdict, Unknown, "{text}{:#?}", judgement.findings);
         check(&[write("7"), read(empty)], Invalid);
     }
-    // Without a write the model is the question.
+    // Without any write, the model is ambiguous.
     let reads = edn(&[read("[]"), read("[]")]);
     assert!(message(&judged(&reads, None, None, None)).contains("--model"));
 }
@@ -113,7 +114,7 @@ fn a_write_may_return_its_value_with_more_around_it() {
         decides(&[(0, "write", "7", "ok", answer), read(seen)], Valid);
         check(&[(0, "write", "7", "ok", answer), read("7")], Valid);
     }
-    // It may be what was there before.
+    // The result may be the previous value.
     let other = edn(&[(0, "write", "7", "ok", "{:value 8}"), read("7")]);
     assert!(message(&judged(&other, None, None, None)).contains("`write` on line 1 returned"));
 }
@@ -171,7 +172,7 @@ fn transactions_may_read_with_more_around_a_value() {
     decides(&[seven, reads("[[:r :x [7]]]"), eight, reads("[[:r :x [8]]]")], Valid);
     let mixed = edn(&[seven, reads("[[:r :x 7]]"), eight, reads("[[:r :x {:v 8}]]")]);
     assert!(!message(&judged(&mixed, None, None, None)).contains("--values"));
-    // A list to which nobody appends is empty.
+    // A key without appends may be read as an empty list.
     check(&[seven, reads("[[:r :y []]]"), reads("[[:r :x 7]]")], Valid);
     let (seven, eight) = (txn("[[:append :x 7]]"), txn("[[:append :x 8]]"));
     check(&[seven, reads("[[:r :y []]]")], Valid);

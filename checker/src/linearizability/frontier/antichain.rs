@@ -1,30 +1,31 @@
-//! Sets of configurations without those that others make needless.
+//! A set of configurations that drops those dominated by another member.
 
 use super::configuration::{Configuration, Slots};
 use super::counts::Counts;
 
-/// Configurations of which none dominates another, in the order in which they came. Emptied and
-/// filled again without allocating.
+/// Configurations of which none dominates another, in insertion order. Draining keeps the
+/// allocation for reuse.
 pub(super) struct Antichain<S> {
     items: Vec<Item<S>>,
-    /// Hash table of chains through `items`: the round in which a head was set, and the head.
+    /// Hash buckets, chained through `entries`. Each holds the generation in which it was set, and
+    /// its first entry.
     heads: Vec<(u32, u32)>,
     round: u32,
-    /// How often two were compared since this was last asked.
+    /// Number of dominance comparisons since the last `take_comparisons`.
     comparisons: u64,
 }
 
 struct Item<S> {
     configuration: Configuration<S>,
     hash: u64,
-    /// The next of the chain.
+    /// Index of the next entry in the same bucket, or `END`.
     next: u32,
     needless: bool,
 }
 
 const END: u32 = u32::MAX;
 
-/// Heads at first; a power of two.
+/// Initial number of buckets. Must be a power of two.
 const HEADS_MIN: usize = 16;
 
 impl<S: Slots> Antichain<S> {
@@ -32,7 +33,7 @@ impl<S: Slots> Antichain<S> {
         Antichain { items: Vec::new(), heads: vec![(0, END); HEADS_MIN], round: 1, comparisons: 0 }
     }
 
-    /// The place of the new configuration; `None` if one that is here makes it needless.
+    /// Inserts `new` and returns its index, or `None` if an existing configuration dominates it.
     pub(super) fn insert(&mut self, new: Configuration<S>, counts: &Counts) -> Option<usize> {
         let hash = new.group_hash();
         let mut at = self.head(hash);
@@ -60,7 +61,7 @@ impl<S: Slots> Antichain<S> {
     }
 
     fn place(&self, hash: u64) -> usize {
-        // The upper bits are the good ones of this hash.
+        // The upper bits of this hash are the best distributed.
         (hash >> 32) as usize & (self.heads.len() - 1)
     }
 
@@ -84,18 +85,18 @@ impl<S: Slots> Antichain<S> {
         }
     }
 
-    /// The configuration at a place, unless a later one made it needless.
+    /// Returns the configuration at `index`, unless a later insertion dominated it.
     pub(super) fn get(&self, place: usize) -> Option<&Configuration<S>> {
         let item = &self.items[place];
         (!item.needless).then_some(&item.configuration)
     }
 
-    /// Says what led to the configuration at a place.
+    /// Sets the trail step that led to the configuration at `index`.
     pub(super) fn set_trail(&mut self, place: usize, trail: u32) {
         self.items[place].configuration.trail = trail;
     }
 
-    /// Bytes that it holds.
+    /// Returns the approximate memory use in bytes.
     pub(super) fn bytes(&self) -> usize {
         let each =
             self.items.first().map_or(0, |item| item.configuration.bytes() + size_of::<Item<S>>());
@@ -106,7 +107,7 @@ impl<S: Slots> Antichain<S> {
         std::mem::take(&mut self.comparisons)
     }
 
-    /// Takes all out that are kept.
+    /// Empties the set and yields the configurations that are not dominated.
     pub(super) fn drain(&mut self) -> impl Iterator<Item = Configuration<S>> {
         self.round = self.round.checked_add(1).unwrap_or_else(|| {
             self.heads.fill((0, END));

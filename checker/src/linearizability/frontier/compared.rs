@@ -1,18 +1,18 @@
-//! How closely configurations are compared in what they have used up of operations of unknown
-//! outcome.
+//! Controls how strictly dominance compares the indeterminate operations that configurations have
+//! used.
 
-/// What is compared. Comparing more keeps more configurations, and none that is needed is lost
-/// where everything is.
+/// Selects which usage counts the dominance test compares. Comparing more keeps more
+/// configurations; comparing all of them loses no necessary one.
 #[derive(Debug, Clone)]
 pub(super) struct Compared {
-    /// From which event to which: how much was used up in all. Disjoint and sorted.
+    /// Disjoint, sorted, inclusive event ranges in which total usage is compared.
     totals: Vec<(u32, u32)>,
-    /// Per class: whether always how much of it was used up.
+    /// For each class, whether its usage count is always compared.
     pub(super) classes: Vec<bool>,
 }
 
-/// How many events before the one where a search ended totals are compared at first, and how much
-/// further at each further attempt.
+/// Totals are first compared within this many events of a failure. Each retry grows the range
+/// backwards by `EVENTS_FACTOR`.
 const EVENTS_MIN: u32 = 256;
 const EVENTS_FACTOR: u32 = 4;
 
@@ -26,9 +26,10 @@ impl Compared {
         self.totals.get(next).is_some_and(|&(from, _)| from <= event)
     }
 
-    /// Compares more, after a search ended at `event` for want of a class: totals before it,
-    /// further back where they were compared already; and where that was from the beginning, the
-    /// classes that were wanting when they last were (per class the event, 0 for never).
+    /// Makes the comparison stricter after a sweep failed at `event` because a class ran out.
+    /// Compares totals around `event`, or further back if they were already compared there. Once
+    /// the range reaches the start, compares the classes that ran out last. `blocked` holds the
+    /// event at which each class last ran out, or 0.
     pub(super) fn more(&mut self, event: u32, blocked: &[u32]) {
         let known = self.totals.iter().copied().find(|&(from, to)| from <= event && event <= to);
         let (from, to) = match known {

@@ -1,5 +1,5 @@
-//! One possible state of the register and of the operations that are under way, and when one makes
-//! another needless.
+//! Defines a configuration, one possible state of the register and its pending operations, and the
+//! dominance relation between configurations.
 
 use std::hash::Hasher;
 
@@ -7,10 +7,10 @@ use rustc_hash::FxHasher;
 
 use super::counts::Counts;
 
-/// A set of slots, one slot per operation under way. The kind is chosen once per key, by how many
-/// operations are open at once.
+/// A bitset with one slot per pending operation. The implementation is chosen per key, by its
+/// maximum concurrency.
 pub(super) trait Slots: Clone + PartialEq {
-    /// The empty set with room for `width` slots.
+    /// Returns an empty set with room for `width` slots.
     fn none(width: usize) -> Self;
     fn words(&self) -> &[u64];
     fn words_mut(&mut self) -> &mut [u64];
@@ -46,7 +46,7 @@ impl<const WORDS: usize> Slots for [u64; WORDS] {
     }
 }
 
-/// As many slots as there are operations, for histories wider than any client's loop makes them.
+/// A heap-allocated set of any width, for histories with unusually high concurrency.
 impl Slots for Box<[u64]> {
     fn none(width: usize) -> Self {
         vec![0; width.div_ceil(64)].into_boxed_slice()
@@ -61,31 +61,31 @@ impl Slots for Box<[u64]> {
     }
 }
 
-/// What may be true at one moment. The value and the sets are all that the future depends on.
+/// One possible state at a point of the sweep. Future steps depend only on the value and the sets.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Configuration<S> {
-    /// The register's value.
+    /// The register's current value, as a dense id.
     pub(super) value: u32,
-    /// The last event at which a write changed it: writes under way since before may have happened
-    /// just then, unseen.
+    /// Event of the last visible write. Pending writes invoked earlier may have taken effect
+    /// unobserved just before it.
     pub(super) written_at: u32,
-    /// Writes under way that have been visible.
+    /// Pending writes that have taken effect visibly.
     pub(super) used: S,
-    /// Compare-and-sets under way that have happened.
+    /// Pending compare-and-sets that have taken effect.
     pub(super) replaced: S,
-    /// Reads and failed compare-and-sets under way that have seen what they report.
+    /// Pending reads and failed compare-and-sets that have observed a matching value.
     pub(super) served: S,
-    /// How many of each class of operations of unknown outcome have happened visibly; a place in
-    /// [`Counts`].
+    /// Id of the list in [`UsageCounts`] that records how many indeterminate operations of each
+    /// class took effect visibly.
     pub(super) counts: u32,
-    /// The last of the changes that led here.
+    /// Index of the last trail step that led to this configuration.
     pub(super) trail: u32,
 }
 
 impl<S: Slots> Configuration<S> {
-    /// Whether whatever can follow this one can follow `other` too: `other` has used up no more and
-    /// served no less. What was used up of unknown outcomes decides only between two that are equal
-    /// otherwise, as far as it is not compared.
+    /// Returns whether `other` allows every continuation that `self` does: it has used no more and
+    /// served no less. Usage of indeterminate operations that is not being compared only breaks
+    /// ties.
     pub(super) fn is_dominated_by(&self, other: &Configuration<S>, counts: &Counts) -> bool {
         if other.written_at < self.written_at
             || !other.used.is_within(&self.used)
@@ -103,12 +103,13 @@ impl<S: Slots> Configuration<S> {
             && (!alike || counts.total(other.counts) <= counts.total(self.counts))
     }
 
-    /// Only configurations that agree in these are compared.
+    /// Returns whether both have the same value and applied compare-and-sets, which dominance
+    /// requires.
     pub(super) fn is_of_group(&self, other: &Configuration<S>) -> bool {
         self.value == other.value && self.replaced == other.replaced
     }
 
-    /// A hash of the group.
+    /// Hashes the fields that `is_same_group` compares.
     pub(super) fn group_hash(&self) -> u64 {
         let mut hasher = FxHasher::default();
         hasher.write_u32(self.value);
@@ -116,9 +117,9 @@ impl<S: Slots> Configuration<S> {
         hasher.finish()
     }
 
-    /// Bytes that it holds.
+    /// Returns an upper bound on the memory use in bytes.
     pub(super) fn bytes(&self) -> usize {
-        // A set may be on the heap; counting it twice where it is not does no harm.
+        // The sets may be on the heap. Counting inline ones twice is harmless.
         size_of::<Self>() + 3 * size_of_val(self.used.words())
     }
 }

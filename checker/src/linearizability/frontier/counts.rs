@@ -1,5 +1,5 @@
-//! How many operations of unknown outcome each configuration has used up: lists that many
-//! configurations share, as numbers.
+//! Interns the per-class counts of indeterminate operations that configurations have used, so that
+//! a configuration stores only a list id.
 
 use std::rc::Rc;
 
@@ -7,17 +7,17 @@ use rustc_hash::FxHashMap;
 
 use super::compared::Compared;
 
-/// Class and count, sorted by class, none zero.
+/// Pairs of class and non-zero count, sorted by class.
 type List = Rc<[(u32, u32)]>;
 
-/// Every list that a configuration may point to, how many of each class there are, and which
-/// classes are compared.
+/// The interned count lists, the number of operations available per class, and the comparison
+/// settings.
 pub(super) struct Counts {
     lists: Vec<List>,
     totals: Vec<u32>,
-    /// Never iterated: its order is nobody's.
+    /// Id of each list. Never iterated, because its order is arbitrary.
     places: FxHashMap<List, u32>,
-    /// Per class: how many were invoked.
+    /// Number of operations of each class invoked so far.
     pub(super) available: Vec<u32>,
     compared: Compared,
     compares_totals: bool,
@@ -25,10 +25,10 @@ pub(super) struct Counts {
     swept: usize,
 }
 
-/// The place of the empty list.
+/// Id of the empty list.
 pub(super) const NONE: u32 = 0;
 
-/// Fewer lists than these are not worth a sweep.
+/// Minimum number of new lists that justifies a garbage collection.
 const SWEEP_MIN: usize = 1 << 12;
 
 impl Counts {
@@ -68,7 +68,7 @@ impl Counts {
         self.totals[list as usize]
     }
 
-    /// The list with one more of a class.
+    /// Returns the id of `list` with the count of `class` increased by one.
     pub(super) fn with_one(&mut self, list: u32, class: u32) -> u32 {
         let mut longer = self.lists[list as usize].to_vec();
         match longer.binary_search_by_key(&class, |(class, _)| *class) {
@@ -78,7 +78,7 @@ impl Counts {
         self.place(&longer)
     }
 
-    /// The list without the classes that no longer matter.
+    /// Returns the id of `list` restricted to the classes for which `matters` is true.
     pub(super) fn without(&mut self, list: u32, matters: impl Fn(u32) -> bool) -> u32 {
         if self.lists[list as usize].iter().all(|(class, _)| matters(*class)) {
             return list;
@@ -91,7 +91,7 @@ impl Counts {
         self.place(&shorter)
     }
 
-    /// Whether `one` used up no more than `other`, as far as that is compared.
+    /// Returns whether list `one` uses no more than list `other`, in the counts being compared.
     pub(super) fn are_within(&self, one: u32, other: u32) -> bool {
         if self.compares_totals && self.total(one) > self.total(other) {
             return false;
@@ -103,28 +103,28 @@ impl Counts {
             })
     }
 
-    /// Says at which event the sweep is.
+    /// Updates the comparison settings for the sweep's current `event`.
     pub(super) fn at(&mut self, event: u32) {
         self.compares_totals = self.compared.compares_totals_at(event);
     }
 
-    /// Whether what was used up of a class is always compared.
+    /// Returns whether the usage count of `class` is always compared.
     pub(super) fn is_compared(&self, class: u32) -> bool {
         self.compared.classes[class as usize]
     }
 
-    /// Bytes that it holds: each list stands in the table and in the map.
+    /// Estimates the memory use in bytes. Each list is referenced by both the table and the map.
     pub(super) fn bytes(&self) -> usize {
         self.lists.len() * 4 * size_of::<List>()
             + self.lists.len() * self.lists.last().map_or(0, |list| size_of_val(&**list))
     }
 
-    /// Whether at least half of the lists may be needless.
+    /// Returns whether at least half of the lists may be garbage.
     pub(super) fn is_due(&self) -> bool {
         self.lists.len() > 2 * self.swept + SWEEP_MIN
     }
 
-    /// Drops the lists that nobody points to, and gives the others their new places.
+    /// Drops the lists that `used` does not refer to, and rewrites `used` with the new ids.
     pub(super) fn sweep<'a>(&mut self, used: impl Iterator<Item = &'a mut u32>) {
         let old = std::mem::take(&mut self.lists);
         self.totals.clear();

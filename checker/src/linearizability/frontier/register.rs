@@ -1,5 +1,5 @@
-//! One register's operations as the sweep wants them: dense values, events in order, unknown
-//! outcomes in classes.
+//! Prepares one register's operations for the sweep: numbers the values densely, sorts the events
+//! and groups indeterminate operations into classes.
 
 use rustc_hash::FxHashMap;
 
@@ -8,15 +8,14 @@ use super::super::time::{Place, Times};
 use crate::history::History;
 use crate::history::values::ValueId;
 
-/// One operation.
+/// A register operation with its effect and real-time interval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in super::super) struct Item {
-    /// What it says.
     pub(in super::super) meaning: Meaning,
     pub(in super::super) invoked_ns: i64,
-    /// [`Times::NEVER`] if its outcome is unknown.
+    /// [`OperationTimes::NEVER`] if the operation is indeterminate.
     pub(in super::super) returned_ns: i64,
-    /// Where it stands in the history; `None` if it is made up.
+    /// Index in the history, or `None` for a synthetic operation.
     pub(in super::super) place: Option<u32>,
 }
 
@@ -33,7 +32,7 @@ impl Item {
     }
 }
 
-/// [`Meaning`] with dense values.
+/// A [`RegisterEffect`] whose values are dense ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) enum Act {
     Saw(u32),
@@ -43,7 +42,7 @@ pub(super) enum Act {
 }
 
 impl Act {
-    /// The value it leaves, if it changes the register.
+    /// Returns the value written, or `None` if the register is unchanged.
     pub(super) fn left(self) -> Option<u32> {
         match self {
             Act::Wrote(value) | Act::Replaced(_, value) => Some(value),
@@ -51,7 +50,7 @@ impl Act {
         }
     }
 
-    /// Whether it observes, and finds what it reports where the register holds `value`.
+    /// Returns whether this is a read or failed compare-and-set that is consistent with `value`.
     pub(super) fn sees(self, value: u32) -> bool {
         match self {
             Act::Saw(seen) => seen == value,
@@ -61,17 +60,17 @@ impl Act {
     }
 }
 
-/// Operations of unknown outcome that differ only in their invocations.
+/// Indeterminate operations that differ only in their invocation time.
 pub(super) struct Class {
     pub(super) act: Act,
-    /// By invocation.
+    /// Item indices, in invocation order.
     pub(super) members: Vec<u32>,
 }
 
-/// An event: time, whether it is a return, which item.
+/// An invocation or return, as (time, is a return, item index).
 pub(super) type Event = (i64, bool, u32);
 
-/// One register's operations.
+/// One register's operations, prepared for the frontier search.
 pub(in super::super) struct Register {
     pub(in super::super) items: Vec<Item>,
     pub(super) acts: Vec<Act>,
@@ -79,16 +78,15 @@ pub(in super::super) struct Register {
     pub(super) values: usize,
     pub(super) events: Vec<Event>,
     pub(super) classes: Vec<Class>,
-    /// The class of each item of unknown outcome.
+    /// Class index of each indeterminate item.
     pub(super) class_of: FxHashMap<u32, u32>,
-    /// The most operations under way at once, those of unknown outcome aside.
+    /// Maximum number of concurrent operations, not counting indeterminate ones.
     pub(super) width: usize,
 }
 
 impl Register {
-    /// A register that holds `initial` at first. Items that say nothing are left out. All values
-    /// that nobody looks for, nor for anything else than them, become one: nothing tells them
-    /// apart.
+    /// Prepares `items` for a register that starts with `initial`. Items without an effect are
+    /// dropped. Values that no operation reads or expects are indistinguishable, and share one id.
     pub(in super::super) fn of(
         items: impl IntoIterator<Item = Item>,
         initial: ValueId,
@@ -157,8 +155,8 @@ impl Register {
         self.width = width;
     }
 
-    /// The numbers of each item's two events, counted from 1; the largest number for a return that
-    /// never came.
+    /// Returns the 1-based event numbers of each item's invocation and return. A missing return is
+    /// `u32::MAX`.
     pub(super) fn event_numbers(&self) -> (Vec<u32>, Vec<u32>) {
         let mut invoked = vec![0; self.items.len()];
         let mut returned = vec![u32::MAX; self.items.len()];

@@ -1,17 +1,17 @@
-//! One return: every way in which a configuration can go on so that the operation that returns has
-//! taken effect.
+//! Processes one return event: extends each configuration in every useful way until the returning
+//! operation has taken effect.
 
 use super::configuration::{Configuration, Slots};
 use super::sweep::{Pending, Sweep};
 use super::trail::By;
 use super::{Act, Ended};
 
-/// Says that a change was a write, before which others may have gone by unseen.
+/// Marks a change as a write, which can absorb unobserved writes directly before it.
 #[derive(PartialEq)]
 struct Absorbs;
 
 impl<S: Slots> Sweep<'_, S> {
-    /// Fills `done` with what the configurations become once `x` has taken effect.
+    /// Fills `done` with the successors of `frontier` in which `returning` has taken effect.
     pub(super) fn place(
         &mut self,
         x: Pending,
@@ -23,7 +23,7 @@ impl<S: Slots> Sweep<'_, S> {
         while let Some(place) = self.open.pop() {
             let comparisons = self.seen.take_comparisons() + self.done.take_comparisons();
             self.meter.spend(comparisons)?;
-            // Meanwhile something may have come that can do all it can.
+            // A configuration inserted since then may dominate this one.
             let Some(configuration) = self.seen.get(place).cloned() else {
                 continue;
             };
@@ -41,8 +41,8 @@ impl<S: Slots> Sweep<'_, S> {
             Act::Saw(_) | Act::SawOther(_) => !configuration.served.has(x.slot),
             Act::Replaced(..) => !configuration.replaced.has(x.slot),
             Act::Wrote(_) if configuration.used.has(x.slot) => false,
-            // It may have gone by unseen, and may as well become visible now, if that can help
-            // somebody.
+            // The write may have been absorbed. Also try making it visible now, if another
+            // operation could observe it.
             Act::Wrote(value) if configuration.written_at >= x.invoked_at => {
                 self.done.insert(configuration.clone(), &self.counts);
                 if self.looks[value as usize] == 0 && self.failed == 0 {
@@ -59,15 +59,15 @@ impl<S: Slots> Sweep<'_, S> {
         }
     }
 
-    /// Every change that one configuration allows and that helps somebody, or is `x`.
+    /// Applies to `from` every allowed change that is useful or is the returning operation.
     fn go_on(&mut self, x: Pending, from: &Configuration<S>) {
         self.want(from);
         let anonymous = self.change_what_returns(x, from);
         self.change_what_is_unknown(x, from, anonymous);
     }
 
-    /// Finds out which values help: those that somebody under way looks for, and those that lead
-    /// there.
+    /// Computes the useful values: those that a pending operation needs, and those from which
+    /// indeterminate compare-and-sets lead to them.
     fn want(&mut self, from: &Configuration<S>) {
         self.wanted.clear();
         for observer in self.observers.iter().filter(|observer| !from.served.has(observer.slot)) {
@@ -98,7 +98,8 @@ impl<S: Slots> Sweep<'_, S> {
         }
     }
 
-    /// Whether some of a class is not used up.
+    /// Returns whether `class` has an unused operation. If not, and the class is not compared,
+    /// records when it ran out.
     fn has_left(&mut self, from: &Configuration<S>, class: u32) -> bool {
         let left = self.counts.count(from.counts, class) < self.counts.available[class as usize];
         if !left && !self.counts.is_compared(class) {
@@ -107,10 +108,10 @@ impl<S: Slots> Sweep<'_, S> {
         left
     }
 
-    /// The changes that will return. Whether one of them left a value that nobody mentions.
+    /// Tries the pending changes that will return. Returns whether one wrote a forgotten value.
     fn change_what_returns(&mut self, x: Pending, from: &Configuration<S>) -> bool {
-        // Of the changes under way that do the same, the one that must return first; the others do
-        // no better. All values that nobody mentions are the same.
+        // Among pending changes with the same effect, try only the first to return; the others are
+        // no better. All forgotten values count as the same value.
         let mut tried: Option<Act> = None;
         let mut anonymous: Option<Pending> = None;
         for place in 0..self.changes.len() {
@@ -120,8 +121,8 @@ impl<S: Slots> Sweep<'_, S> {
                 continue;
             }
             match change.act {
-                // One that writes what is there already gets by unseen before a compare-and-set
-                // that looks for it.
+                // Rewriting the current value lets other writes be absorbed before a
+                // compare-and-set that expects that value.
                 Act::Wrote(value)
                     if change.slot == x.slot
                         || self.wanted.is_looked_for(value)
@@ -157,9 +158,9 @@ impl<S: Slots> Sweep<'_, S> {
         self.arrive(x, to, change.act, By::Item(change.item));
     }
 
-    /// The changes that will never return. Those that leave what nobody mentions help only where
-    /// anything else helps; of the writes among them one is enough, but a compare-and-set will find
-    /// no more what it finds now.
+    /// Tries the indeterminate changes. Those that write a forgotten value are useful only if any
+    /// other value is. One such write suffices, but every compare-and-set is tried, because its
+    /// expected value will not recur.
     fn change_what_is_unknown(&mut self, x: Pending, from: &Configuration<S>, mut anonymous: bool) {
         for place in 0..self.open_classes.len() {
             self.change_unknown(x, from, self.open_classes[place]);
@@ -176,7 +177,7 @@ impl<S: Slots> Sweep<'_, S> {
         }
     }
 
-    /// Uses one of a class, if that helps and some are left.
+    /// Applies one operation of `class`, if that is useful and one is unused.
     fn change_unknown(
         &mut self,
         x: Pending,
@@ -186,7 +187,7 @@ impl<S: Slots> Sweep<'_, S> {
         let act = self.register.classes[class as usize].act;
         let absorbs = match act {
             Act::Wrote(value) if self.wanted.has(value, from.value) => Some(Absorbs),
-            // Others go by unseen before it, and then a compare-and-set finds what was there.
+            // This write absorbs others and restores the value that a compare-and-set expects.
             Act::Wrote(value) if self.wanted.is_looked_for(value) && from.written_at < self.now => {
                 Some(Absorbs)
             }
@@ -209,7 +210,8 @@ impl<S: Slots> Sweep<'_, S> {
         absorbs
     }
 
-    /// Whether something under way does the same, and must anyway.
+    /// Returns whether an unused pending operation, which must take effect anyway, has the same
+    /// effect.
     fn has_unused(&self, from: &Configuration<S>, act: Act) -> bool {
         let begin = self.changes.partition_point(|change| change.act < act);
         self.changes[begin..]
@@ -228,7 +230,7 @@ impl<S: Slots> Sweep<'_, S> {
         let is_done = match x.act {
             Act::Saw(_) | Act::SawOther(_) => to.served.has(x.slot),
             Act::Replaced(..) => to.replaced.has(x.slot),
-            // One that another write would hide now does as well before that write.
+            // A write that another write would absorb now could equally precede that write.
             Act::Wrote(_) => to.used.has(x.slot),
         };
         let before = to.trail;

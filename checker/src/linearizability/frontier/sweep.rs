@@ -1,4 +1,5 @@
-//! The sweep: configurations from event to event.
+//! The main loop of the frontier search, which carries the set of configurations from event to
+//! event.
 
 use super::antichain::Antichain;
 use super::compared::Compared;
@@ -9,7 +10,7 @@ use super::trail::{START, Trail};
 use super::wanted::Wanted;
 use super::{Act, Ended, Found, Meter, Register, Unfinished};
 
-/// An operation under way, in a slot.
+/// An operation that has been invoked but has not returned, with its bitset slot.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Pending {
     pub(super) slot: usize,
@@ -19,33 +20,33 @@ pub(super) struct Pending {
     pub(super) returned_ns: i64,
 }
 
-/// One pass through a register's events.
+/// State of one pass through a register's events.
 pub(super) struct Sweep<'a, S> {
     pub(super) register: &'a Register,
     pub(super) meter: &'a Meter<'a>,
-    /// Operations under way: changes sorted by what they do and then by their return, observers in
-    /// any fixed order.
+    /// Pending operations that change the register, sorted by effect and then by return time.
+    /// `observers` holds the other pending operations, in any fixed order.
     pub(super) changes: Vec<Pending>,
     pub(super) observers: Vec<Pending>,
     free: Vec<usize>,
-    /// How many operations that have not returned look for each value.
+    /// For each value, the number of pending and future operations that must observe it.
     pub(super) looks: Vec<u32>,
-    /// How many failed compare-and-sets that have not returned, those to come included, expect each
-    /// value; and how many there are.
+    /// For each value, the number of pending and future failed compare-and-sets that expect it.
+    /// `n_failed_cas` is the sum.
     others: Vec<u32>,
     pub(super) failed: u32,
-    /// The classes of which some were invoked: those whose value somebody may still mention, and
-    /// the others.
+    /// Classes with an invoked member whose value may still be read or expected.
+    /// `forgotten_classes` holds the other invoked classes.
     pub(super) open_classes: Vec<u32>,
     pub(super) forgotten_classes: Vec<u32>,
-    /// Per class: the last event at which a configuration had none left where another that was
-    /// dropped may have had one; 0 if there was none.
+    /// For each class, the last event at which it ran out while a dropped configuration might still
+    /// have had a member, or 0.
     pub(super) blocked: Vec<u32>,
     frontier: Vec<Configuration<S>>,
     pub(super) trail: Trail,
     pub(super) counts: Counts,
     pub(super) now: u32,
-    /// Between two returns empty; kept for their memory.
+    /// Scratch space, empty between returns and kept to reuse the allocation.
     pub(super) done: Antichain<S>,
     pub(super) seen: Antichain<S>,
     pub(super) open: Vec<usize>,
@@ -59,7 +60,7 @@ impl<'a, S: Slots> Sweep<'a, S> {
         meter: &'a Meter<'a>,
         compared: Compared,
     ) -> Sweep<'a, S> {
-        // One more than there are: a value that nobody mentions any more.
+        // The extra element stands for all forgotten values.
         let (mut looks, mut others, mut failed) =
             (vec![0; register.values + 1], vec![0; register.values + 1], 0);
         for act in &register.acts {
@@ -104,7 +105,8 @@ impl<'a, S: Slots> Sweep<'a, S> {
         }
     }
 
-    /// What was found, at which event, and when each class was blocked last.
+    /// Runs the sweep. Returns the result, the last event number, and the event at which each class
+    /// last ran out.
     pub(super) fn run(mut self) -> (Found, u32, Vec<u32>) {
         let register = self.register;
         let mut since = None;
@@ -172,7 +174,7 @@ impl<'a, S: Slots> Sweep<'a, S> {
         }
     }
 
-    /// Whether nobody will look for a value any more, nor for anything else than it.
+    /// Returns whether no pending or future operation reads or expects `value`.
     pub(super) fn is_forgotten(&self, value: u32) -> bool {
         self.looks[value as usize] == 0 && self.others[value as usize] == 0
     }
@@ -223,8 +225,8 @@ impl<'a, S: Slots> Sweep<'a, S> {
         self.open_classes = classes;
     }
 
-    /// Makes the configurations in which `x` has returned as alike as they can be, and keeps those
-    /// that are not needless.
+    /// Normalises the configurations after `returning` has returned, and keeps the undominated ones
+    /// as the new frontier.
     fn settle(&mut self, x: Pending) -> Result<(), Ended> {
         self.waiting_since.clear();
         let writes = self.changes.iter().filter(|pending| matches!(pending.act, Act::Wrote(_)));
@@ -247,8 +249,8 @@ impl<'a, S: Slots> Sweep<'a, S> {
             {
                 configuration.value = forgotten;
             }
-            // Only which of the writes under way it absorbs counts; so more configurations become
-            // comparable.
+            // Only the set of absorbed pending writes matters. Rounding `written_at` down makes
+            // more configurations comparable.
             let absorbs = self
                 .waiting_since
                 .partition_point(|invoked_at| *invoked_at <= configuration.written_at);

@@ -1,8 +1,8 @@
-//! The changes that led to each configuration, and the order of all operations that they stand for.
+//! Records the changes that led to each configuration, and rebuilds a full linearization from them.
 
 use super::{Act, Register};
 
-/// One change of the register: the change before it, what did it, and at which event.
+/// One change of the register, with a link to the previous step.
 #[derive(Debug, Clone, Copy)]
 struct Step {
     before: u32,
@@ -10,27 +10,27 @@ struct Step {
     event: u32,
 }
 
-/// What changed the register.
+/// The operation that made a change to the register.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum By {
-    /// The operation at this place of the register.
+    /// The register item with this index.
     Item(u32),
-    /// Some operation of this class of unknown outcomes: which one is nobody's business until the
-    /// end.
+    /// Some member of this class of indeterminate operations. The member is chosen only when the
+    /// order is rebuilt.
     Class(u32),
 }
 
-/// All steps that a living configuration rests on, and some more. Configurations share what they
-/// have in common.
+/// Arena of the steps that led to the live configurations, plus uncollected garbage. Common
+/// prefixes are shared.
 pub(super) struct Trail {
     steps: Vec<Step>,
     swept: usize,
 }
 
-/// The trail of the beginning.
+/// Step index that stands for the empty trail.
 pub(super) const START: u32 = u32::MAX;
 
-/// Fewer steps than these are not worth a sweep.
+/// Minimum number of new steps that justifies a garbage collection.
 const SWEEP_MIN: usize = 1 << 16;
 
 impl Trail {
@@ -47,12 +47,13 @@ impl Trail {
         self.steps.capacity() * size_of::<Step>()
     }
 
-    /// Whether at least half of the steps may be needless.
+    /// Returns whether at least half of the steps may be garbage.
     pub(super) fn is_due(&self) -> bool {
         self.steps.len() > 2 * self.swept + SWEEP_MIN
     }
 
-    /// Drops the steps that none of the trails rests on, and gives the others their new numbers.
+    /// Drops the steps that are unreachable from `trails`, and rewrites `trails` with the new
+    /// indices.
     pub(super) fn sweep<'a>(&mut self, trails: impl Iterator<Item = &'a mut u32>) {
         let trails: Vec<&mut u32> = trails.collect();
         let mut kept = vec![false; self.steps.len()];
@@ -66,7 +67,7 @@ impl Trail {
         let mut count = 0;
         for place in (0..self.steps.len()).filter(|&place| kept[place]) {
             let mut step = self.steps[place];
-            // What comes before was pushed before, so it has its number already.
+            // A predecessor has a lower index, so it is already renumbered.
             step.before = numbers.get(step.before as usize).copied().unwrap_or(START);
             self.steps[count] = step;
             numbers[place] = count as u32;
@@ -79,7 +80,7 @@ impl Trail {
         }
     }
 
-    /// The changes that led to `trail`, in their order, each with its event.
+    /// Returns the changes that led to `trail`, oldest first, each with its event number.
     fn changes(&self, trail: u32) -> Vec<(By, u32)> {
         let mut changes = Vec::new();
         let mut at = trail;
@@ -92,17 +93,17 @@ impl Trail {
         changes
     }
 
-    /// An order of the operations, by their places in the history. A change stands at the moment of
-    /// its event, between two events; a read stands behind the first change that leaves its value
-    /// in time, a write that was never visible directly before a write that was.
+    /// Rebuilds a linearization, as operation indices. A change is placed at its event, a read
+    /// after the first change within its interval that writes its value, and an absorbed write
+    /// directly before a visible one.
     pub(super) fn order(&self, trail: u32, register: &Register) -> Vec<u32> {
         let changes = self.changes(trail);
         let (invoked, returned) = register.event_numbers();
         let mut members: Vec<_> =
             register.classes.iter().map(|class| class.members.iter()).collect();
         let mut changed = vec![false; register.items.len()];
-        // Per operation: the change it stands behind, whether it stands directly before the next
-        // one, its moment, its place.
+        // Sort key per operation: preceding change, whether it directly precedes the next change,
+        // invocation event, item index.
         let mut order: Vec<(usize, bool, u32, u32)> = Vec::new();
         let mut values = vec![register.initial];
         let mut is_write = Vec::new();
@@ -122,7 +123,7 @@ impl Trail {
                 "an operation cannot take effect before it is invoked"
             );
         }
-        // Behind change i it is from the event of i to that of i + 1.
+        // The value of change i lasts from its event until the event of change i + 1.
         let behind = |event: u32| changes.partition_point(|(_, at)| *at < event);
         for item in (0..register.items.len()).filter(|&item| !changed[item]) {
             let last = |number: usize| number == 0 || changes[number - 1].1 <= returned[item];

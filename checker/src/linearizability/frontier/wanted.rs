@@ -1,11 +1,12 @@
-//! The values that would help somebody in one configuration.
+//! Tracks the register values that would let a pending operation make progress in one
+//! configuration.
 
-/// A set of values that is emptied at once.
+/// A set of dense value ids that can be cleared in constant time.
 pub(super) struct Wanted {
-    /// Per value: the round in which it was wanted last.
+    /// For each value, the generation in which it was last inserted.
     rounds: Vec<u32>,
     round: u32,
-    /// Whether any other value than the present one helps.
+    /// Whether every value other than the current one is useful, as for a failed compare-and-set.
     pub(super) any_other: bool,
 }
 
@@ -22,19 +23,19 @@ impl Wanted {
         });
     }
 
-    /// Whether it is new.
+    /// Adds `value` and returns whether it was absent.
     pub(super) fn insert(&mut self, value: u32) -> bool {
         let is_new = self.rounds[value as usize] != self.round;
         self.rounds[value as usize] = self.round;
         is_new
     }
 
-    /// Whether somebody looks for this very value.
+    /// Returns whether `value` itself was inserted, ignoring `any_other`.
     pub(super) fn is_looked_for(&self, value: u32) -> bool {
         self.rounds[value as usize] == self.round
     }
 
-    /// Whether a change from `present` to `value` helps.
+    /// Returns whether changing the register from `current` to `value` is useful.
     pub(super) fn has(&self, value: u32, present: u32) -> bool {
         value != present && (self.any_other || self.is_looked_for(value))
     }

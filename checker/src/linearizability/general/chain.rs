@@ -1,17 +1,15 @@
-//! Sets that only grow and are read whole: exact, in time that grows with the length of the
-//! answers.
+//! Checks grow-only sets that are read in full. The check is exact, and linear in the total size of
+//! the reads.
 //!
-//! The states such a set goes through are a chain, so its reads must be one by inclusion. The chain
-//! orders everything: the elements of the smallest answer are added first, then come the reads with
-//! that answer, then the elements that the next answer has more, and so on; what nobody saw comes
-//! last. Between neighbours of that order every element and read is free, so an order exists
-//! exactly if each can be placed no earlier than everything before it and not after its own return.
-//! Of several additions of one element the first to begin may always be the one that counts; the
-//! others come at any later time of theirs, which is why the element has to be there when the first
-//! of them returns.
+//! The states of such a set form a chain under inclusion, so its reads must too. The chain orders
+//! everything: first the adds of the smallest result's elements, then the reads with that result,
+//! then the adds of the next result's extra elements, and so on. Unobserved elements come last.
+//! Within one step the order is free, so a linearization exists exactly if each element and read
+//! can be placed no earlier than all previous steps and no later than its own return. If an element
+//! is added several times, the first add to begin can be the effective one and the others can
+//! follow at any later time, so the element must be present when the first add returns.
 //!
-//! Answers are read from the history's text whenever they are needed, and never kept: together they
-//! are most of a file.
+//! Read results make up most of a history file, so they are parsed on demand and never stored.
 
 use std::borrow::Cow;
 
@@ -23,56 +21,56 @@ use crate::history::interval::{NEVER, interval};
 use crate::history::operation::{Function, Operation, Outcome};
 use crate::model::Value;
 
-/// When an operation was, and where it stands in the history.
+/// An operation's index and real-time interval.
 #[derive(Clone, Copy)]
 struct Span {
     place: u32,
     invoked_ns: i64,
-    /// [`NEVER`] if it need not happen.
+    /// [`NEVER`] if the operation need not take effect.
     returned_ns: i64,
 }
 
 struct Read {
     span: Span,
-    /// How many elements it saw.
+    /// Number of elements that the read returned.
     size: usize,
 }
 
-/// A set with its operations, in the order of their invocations.
+/// The operations of one grow-only set.
 pub(super) struct Chain<'a> {
     history: &'a History,
-    /// The additions of each element.
+    /// The adds of each element, in invocation order.
     adds: Vec<Vec<Span>>,
     by_integer: Table,
     by_text: FxHashMap<Cow<'a, str>, u32>,
-    /// Smallest answers first.
+    /// Reads, sorted by result size and then by invocation.
     reads: Vec<Read>,
 }
 
-/// The first moment at which the set is refuted.
+/// The shortest prefix of a set's history that is not linearizable.
 pub(super) struct Cut {
-    /// An order of what had returned before.
+    /// A linearization of the operations that returned before `stuck`.
     pub(super) prefix: Vec<usize>,
-    /// The operation that then returned.
+    /// The operation whose return ends the refuted prefix.
     pub(super) stuck: u32,
-    /// The operations that refute it, with all additions of their elements.
+    /// The counterexample's operations, including all adds of the elements involved.
     pub(super) places: Vec<u32>,
-    /// The elements that refute it.
+    /// The elements involved in the counterexample.
     pub(super) values: Vec<Value>,
 }
 
-/// What is wrong with a set up to some moment.
+/// The operations and elements that refute a prefix of a set's history.
 struct Refuted {
     spans: Vec<Span>,
     values: Vec<Value>,
 }
 
-/// An element or a read: it takes effect once, between `low` and `high`.
+/// The interval from `low` to `high` in which an element's add or a read must take effect.
 #[derive(Clone, Copy)]
 struct Moment {
     low: i64,
     high: i64,
-    /// Whose invocation is `low` and whose return is `high`.
+    /// The operation invoked at `low`. `high_span` is the one that returns at `high`.
     low_span: Span,
     high_span: Span,
 }
@@ -83,34 +81,34 @@ impl Moment {
     }
 }
 
-/// An element up to some moment.
+/// An element's constraints within one prefix of the history.
 struct Element {
     moment: Moment,
-    /// The first level whose reads saw it.
+    /// The first level whose reads contain the element.
     level: usize,
     is_required: bool,
 }
 
-/// What is known of an element while answers are read: little, as each of them may name them all.
+/// Per-element state for scanning read results. Kept small, since each read may list every element.
 #[derive(Clone, Copy)]
 struct Mark {
-    /// The last read in which it was found.
+    /// Index of the last read that contained the element.
     found_in: u32,
-    /// Its level, [`UNSEEN`] or [`ABSENT`].
+    /// The element's level, or [`UNSEEN`] or [`ABSENT`].
     level: u32,
 }
 
-/// The level of an element that no read has seen, and of one that nobody had begun to add.
+/// Level of an element that no read has returned. `ABSENT` is for one with no add invoked yet.
 const UNSEEN: u32 = u32::MAX;
 const ABSENT: u32 = u32::MAX - 1;
 
-/// Reads with one answer, and how many elements it has.
+/// The reads that returned the same result, and the size of that result.
 struct Level {
     size: usize,
     reads: Vec<Span>,
 }
 
-/// What is placed: an element, or a read of a level.
+/// An entry of the chain: an element's add, or a read with its level.
 #[derive(Clone, Copy)]
 enum What {
     Element(u32),
@@ -118,7 +116,7 @@ enum What {
 }
 
 impl<'a> Chain<'a> {
-    /// The set with the operations at `places`; `None` if it is not only added to and read whole.
+    /// Collects the operations at `indices`. Returns `None` unless they are all adds or full reads.
     pub(super) fn of(history: &'a History, places: &[u32]) -> Option<Chain<'a>> {
         let mut chain = Chain {
             history,
@@ -137,7 +135,7 @@ impl<'a> Chain<'a> {
             let (invoked_ns, returned_ns) = interval(history, operation);
             let span = Span { place, invoked_ns, returned_ns };
             match operation.f {
-                // What failed says nothing, and what nobody saw neither.
+                // Failed operations and unanswered reads constrain nothing.
                 _ if operation.outcome == Outcome::Fail => {}
                 Function::Read if operation.outcome == Outcome::Ok => {
                     let size = elements::count(&chain.answer(place))?;
@@ -150,7 +148,7 @@ impl<'a> Chain<'a> {
                 _ => return None,
             }
         }
-        // Stable, so equals stay in the order of their invocations.
+        // The sort is stable, so reads of equal size stay in invocation order.
         chain.reads.sort_by_key(|read| read.size);
         Some(chain)
     }
@@ -173,7 +171,7 @@ impl<'a> Chain<'a> {
         self.adds[element as usize].push(span);
     }
 
-    /// The number of an element that is no small integer, `next` if it is new.
+    /// Returns the id of an element that is not a small integer, assigning `next` if it is new.
     fn of_text(&mut self, json: Cow<'a, str>, next: u32) -> u32 {
         match Item::of(&json) {
             Item::Integer(integer) if self.by_integer.get(integer) == elements::NONE => {
@@ -185,7 +183,7 @@ impl<'a> Chain<'a> {
         }
     }
 
-    /// What a read saw, as JSON text.
+    /// Returns the result of the read at `index`, as JSON text.
     fn answer(&self, place: u32) -> Cow<'a, str> {
         let seen = self.history.operations[place as usize].observed();
         seen.map_or(Cow::Borrowed("null"), |seen| self.history.value(seen))
@@ -205,8 +203,8 @@ impl<'a> Chain<'a> {
         Value::of(self.history, self.history.operations[first].argument)
     }
 
-    /// The order of a set that has one, or the first moment at which it is refuted. A set that was
-    /// refuted once stays so.
+    /// Returns a linearization, or else the shortest refuted prefix. Bisection works because every
+    /// extension of a refuted prefix is refuted.
     pub(super) fn first_refuted(&self) -> Result<Vec<usize>, Cut> {
         let mut refuted = match self.decide(NEVER - 1) {
             Ok(order) => return Ok(order),
@@ -227,12 +225,12 @@ impl<'a> Chain<'a> {
         let end = |refuted: &Refuted| {
             returns.partition_point(|&returned_ns| returned_ns < stuck(refuted).0)
         };
-        // Up to `allowed` returns there is an order, up to `high` and that one more there is none.
+        // The first `allowed` returns are linearizable; the first `high + 1` are not.
         let (mut allowed, mut high) = (0, end(&refuted));
         let mut prefix = Vec::new();
         let mut is_first = true;
         while allowed < high {
-            // Most often there is only one violation, and just before it all was well.
+            // There is usually a single violation, so first try the prefix just before it.
             let count = if is_first { high } else { allowed + (high - allowed).div_ceil(2) };
             is_first = false;
             match self.decide(returns[count - 1]) {
@@ -250,9 +248,10 @@ impl<'a> Chain<'a> {
         Err(Cut { prefix, stuck, places, values: refuted.values })
     }
 
-    /// An order of what had returned by `until_ns`, with whatever else was open then.
+    /// Linearizes the operations that returned by `until_ns`, treating those pending then as
+    /// optional.
     fn decide(&self, until_ns: i64) -> Result<Vec<usize>, Refuted> {
-        // What returns later need not have happened by then.
+        // An operation that returns later need not have taken effect yet.
         let by_then = |span: &Span| {
             let returned_ns = if span.returned_ns <= until_ns { span.returned_ns } else { NEVER };
             (span.invoked_ns <= until_ns).then_some(Span { returned_ns, ..*span })
@@ -302,16 +301,16 @@ impl<'a> Chain<'a> {
                 }
             });
             if let Some((value, element)) = wrong {
-                // Additions explain no value that is there twice, but it counts with all its
-                // operations or not at all.
+                // No add can explain a duplicate, but a counterexample must include either all or
+                // none of a value's operations.
                 let adds = element.map_or(&[][..], |element| &self.adds[element as usize]);
                 return Err(Refuted {
                     spans: adds.iter().filter_map(by_then).chain([span]).collect(),
                     values: vec![value],
                 });
             }
-            // Every element of an earlier level is in the last answer, so all of them are here if
-            // as many are.
+            // The previous result holds exactly the elements of earlier levels, so comparing counts
+            // tests inclusion.
             match levels.last_mut() {
                 Some(last) if known < last.size => {
                     return Err(self.fork(last.reads[0], span, &by_then));
@@ -328,7 +327,7 @@ impl<'a> Chain<'a> {
         Placing { chain: self, elements, levels, by_then: &by_then }.order()
     }
 
-    /// Two reads of which each saw something the other one did not.
+    /// Builds the conflict for two reads that each contain an element the other lacks.
     fn fork(&self, one: Span, other: Span, by_then: &dyn Fn(&Span) -> Option<Span>) -> Refuted {
         let items = |read: Span| {
             let mut items = Vec::new();
@@ -363,7 +362,7 @@ impl Placing<'_, '_> {
         let mut by_level: Vec<Vec<(What, Moment)>> = vec![Vec::new(); self.levels.len() + 1];
         for (element, place) in self.elements.iter().zip(0..) {
             let Some(element) = element else { continue };
-            // What nobody saw stands behind all levels, if it must be anywhere.
+            // An unobserved element goes after all levels, if its add is required.
             let level = if element.is_required {
                 element.level.min(self.levels.len())
             } else {
@@ -373,7 +372,7 @@ impl Placing<'_, '_> {
                 added.push((What::Element(place), element.moment));
             }
         }
-        // What happens, at which time, in which step of the chain.
+        // Entries are (time, step of the chain, operation index).
         let mut order: Vec<(i64, usize, u32)> = Vec::new();
         let mut latest: (i64, Option<(What, Span)>) = (i64::MIN, None);
         for (level, added) in by_level.into_iter().enumerate() {
@@ -418,8 +417,8 @@ impl Placing<'_, '_> {
         self.elements[element as usize].as_ref().map_or(usize::MAX, |element| element.level)
     }
 
-    /// `late` had to come before `what`, which had returned by then. Where no read links the two,
-    /// one that saw the difference does.
+    /// Builds the conflict in which `late` must precede `entry` but began after it returned. For
+    /// two elements, adds a read that separates them; for two reads, an element.
     fn refuted(&self, late: Option<(What, Span)>, what: What, returned: Span) -> Refuted {
         let mut spans = vec![returned];
         let mut elements = Vec::new();

@@ -1,12 +1,13 @@
-//! What is wrong with an object, as a claim about a few operations that a person can follow and a
-//! verifier can replay.
+//! Explains a violation as a claim about a few operations, which a person can follow and the
+//! verifier can check.
 //!
-//! A [`Refusal`] says that a window has no order; a claim says why, in the model's own terms: a
-//! value dequeued twice, a read that lacks an element. It is looked for among the operations of the
-//! refusal's window and kept only if [`verify::claim`](super::verify::claim) finds it true of the
-//! whole object. So the sentence made of it is true whatever the search did, and large windows (a
-//! counter's additions, a lock's whole past) come down to the few operations that matter. Where no
-//! claim fits, the window itself is the proof.
+//! A [`Refutation`] shows that a window has no linearization. A claim says why, in the model's
+//! terms: a value was dequeued twice, or a read lacks an element. Candidates come from the
+//! refutation's window, and one is kept only if
+//! [`verify::verify_claim`](super::verify::verify_claim) confirms it for the whole object. The
+//! explanation is therefore true independently of the search, and large windows (a counter's adds,
+//! a lock's whole past) reduce to the few relevant operations. If no claim fits, the window itself
+//! is the proof.
 
 use std::collections::BTreeSet;
 
@@ -22,95 +23,95 @@ use crate::model::{
 };
 use crate::sorting::LightSort as _;
 
-/// Why an object is not linearizable. Operations are places in [`History::operations`], values JSON
-/// text.
+/// The reason why an object is not linearizable. Operations are indices into
+/// [`History::operations`], and values are JSON text.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Claim {
-    /// Dequeues of one value, more than enqueues of it had begun when they had returned.
+    /// A value was dequeued more often than enqueues of it had begun when the dequeues returned.
     DequeuedTooOften {
-        /// The dequeues.
+        /// The dequeues that returned the value.
         dequeues: Vec<usize>,
     },
-    /// Two values, each enqueued once, left in the other order than they came.
+    /// Two values, each enqueued once, were dequeued out of FIFO order.
     OutOfOrder {
         /// The enqueue that had returned when `second` began.
         first: usize,
-        /// The other enqueue.
+        /// The later enqueue.
         second: usize,
-        /// The dequeue of the second value, which had returned before the first was taken.
+        /// The dequeue of the second value, which returned before any dequeue of the first began.
         taken: usize,
     },
-    /// A dequeue found nothing, although at every moment of it one of these values was there.
+    /// A dequeue found the queue empty, although it held some value throughout the dequeue.
     NotEmpty {
-        /// The dequeue.
+        /// The dequeue that returned empty.
         empty: usize,
-        /// The enqueues of the values, each there before the one before it can have been taken.
+        /// The enqueues of those values. Each returned before the previous value could be dequeued.
         there: Vec<usize>,
     },
-    /// A value was seen in a set before any addition of it began.
+    /// A read observed a value in a set before any add of it began.
     NeverAdded {
-        /// The read that saw it.
+        /// The read that observed the value.
         read: usize,
-        /// The value.
+        /// The value that had not been added.
         value: String,
     },
-    /// A read did not see a value that was there when it began and that nobody removed.
+    /// A read lacks a value that was present when the read began and was not removed.
     Missing {
-        /// The read.
+        /// The read that lacks the value.
         read: usize,
-        /// The addition, or a read that saw it: it had returned.
+        /// An add of the value, or a read of it, that returned before `read` began.
         known: usize,
-        /// The value.
+        /// The missing value.
         value: String,
     },
-    /// A read saw an element and lacks one whose addition had returned before that element's began;
-    /// nobody removed it.
+    /// A read contains one element but lacks another, whose add returned before the first's add
+    /// began and which was not removed.
     Overtaken {
-        /// The read.
+        /// The read that contains `saw` but not `lacks`.
         read: usize,
-        /// The addition of what it lacks.
+        /// The add of the missing value.
         first: usize,
-        /// The value it lacks.
+        /// The earlier value, which the read lacks.
         lacks: String,
-        /// The value it saw.
+        /// The later value, which the read contains.
         saw: String,
     },
-    /// Two reads of which each saw an element that the other one lacks; nobody removed either.
+    /// Two reads each contain an element that the other lacks, and neither element was removed.
     Forked {
-        /// One read.
+        /// The read that contains `only_one`.
         one: usize,
-        /// The other.
+        /// The read that contains `only_other`.
         other: usize,
-        /// What only `one` saw.
+        /// The element that `one` contains and `other` lacks.
         only_one: String,
-        /// What only `other` saw.
+        /// The element that `other` contains and `one` lacks.
         only_other: String,
     },
     /// A read of a set lists a value twice.
     ListedTwice {
-        /// The read.
+        /// The read with the duplicate.
         read: usize,
-        /// The value.
+        /// The duplicated value.
         value: String,
     },
-    /// A read saw less than what had certainly been added, or more than what may have been.
+    /// A counter read is below the sum of the certain adds, or above the sum of the possible ones.
     OutOfBounds {
-        /// The read.
+        /// The read whose value is out of bounds.
         read: usize,
     },
-    /// Of acquires and releases, more of `last`'s kind happened within a stretch of time than the
-    /// others allow.
+    /// Within a time span, a lock has more acquires than its releases allow, or the reverse. The
+    /// excess is of `last`'s kind.
     Unbalanced {
-        /// The operation whose invocation begins the stretch; none for the beginning of time, when
-        /// the lock was free.
+        /// The operation whose invocation starts the span, or `None` for the start of the history,
+        /// when the lock was free.
         first: Option<usize>,
-        /// The operation whose return ends it.
+        /// The operation whose return ends the span.
         last: usize,
     },
 }
 
-/// One operation as a model and the verifier see it.
+/// A model operation with its history index and real-time interval.
 #[derive(Debug, Clone)]
 pub(super) struct Seen<Op> {
     pub(super) place: usize,
@@ -120,7 +121,7 @@ pub(super) struct Seen<Op> {
     pub(super) returned_ns: i64,
 }
 
-/// The operations at `places` that say something to the model.
+/// Returns the operations at `indices` that are relevant to `model`.
 pub(super) fn seen<'a, M: Model>(
     history: &'a History,
     model: &'a M,
@@ -135,7 +136,7 @@ pub(super) fn seen<'a, M: Model>(
 }
 
 impl Claim {
-    /// The operations it names.
+    /// Returns the indices of the operations that the claim cites.
     pub fn operations(&self) -> Vec<usize> {
         match *self {
             Claim::DequeuedTooOften { ref dequeues } => dequeues.clone(),
@@ -151,15 +152,15 @@ impl Claim {
         }
     }
 
-    /// The claim that explains why the object with these operations was refused, if one does.
+    /// Finds a claim that explains `refutation` for the object with the operations at `indices`.
     pub fn of(
         history: &History,
         choice: ModelChoice,
         places: &[u32],
         refusal: &Refusal,
     ) -> Option<Claim> {
-        // Claims have few operations; a window that could not be made small has none worth looking
-        // for.
+        // A claim cites few operations, so a window that could not be shrunk is not worth
+        // searching.
         if refusal.window.len() > WINDOW_MAX
             && !matches!(choice, ModelChoice::Counter | ModelChoice::Mutex)
         {
@@ -200,7 +201,7 @@ impl Claim {
     }
 }
 
-/// Every claim that could be made of an object, true or not.
+/// Returns every candidate claim about an object, true or false.
 #[cfg(test)]
 pub(super) fn conceivable(history: &History, choice: ModelChoice, places: &[u32]) -> Vec<Claim> {
     let all = || places.iter().map(|&place| place as usize);
@@ -223,10 +224,10 @@ pub(super) fn conceivable(history: &History, choice: ModelChoice, places: &[u32]
     }
 }
 
-/// Most operations of a window that is searched for a claim, which looks at pairs.
+/// Largest window, in operations, that is searched for a claim. The search examines all pairs.
 const WINDOW_MAX: usize = 200;
 
-/// Most reads of a counter that are tried: a small window has one or two.
+/// Maximum number of counter reads to try. A small window has one or two.
 const READS_MAX: usize = 20;
 
 fn within<Op: Clone>(items: &[Seen<Op>], window: &BTreeSet<usize>) -> Vec<Seen<Op>> {
@@ -246,7 +247,7 @@ fn of_queue(items: &[Seen<QueueOp>]) -> Vec<Claim> {
     for item in items {
         let same: Vec<&Seen<QueueOp>> = items.iter().filter(|other| other.op == item.op).collect();
         if dequeued(&item.op).is_some() {
-            // Fewest first: one that came too early needs no second.
+            // Prefer the smallest claim: a premature dequeue is a violation by itself.
             claims.push(Claim::DequeuedTooOften { dequeues: vec![item.place] });
             let dequeues = same.iter().map(|other| other.place).collect();
             claims.extend((same.len() > 1).then_some(Claim::DequeuedTooOften { dequeues }));
@@ -274,7 +275,7 @@ fn of_queue(items: &[Seen<QueueOp>]) -> Vec<Claim> {
     claims
 }
 
-/// Enqueues of values of which, as far as these items tell, one was there at each moment of
+/// Builds a `NotEmpty` claim if, according to `items`, the queue held some value throughout
 /// `empty`.
 fn never_empty(items: &[Seen<QueueOp>], empty: &Seen<QueueOp>) -> Option<Claim> {
     let left_ns = |enqueue: &Seen<QueueOp>| {
@@ -298,7 +299,7 @@ fn never_empty(items: &[Seen<QueueOp>], empty: &Seen<QueueOp>) -> Option<Claim> 
     Some(Claim::NotEmpty { empty: empty.place, there })
 }
 
-/// What a read or a question says about a value: whether it is there.
+/// Returns whether `op` observed `value` as present, or `None` if it gives no information.
 pub(super) fn tells(op: &SetOp, value: &Value) -> Option<bool> {
     match op {
         SetOp::Read(values) => Some(values.contains(value)),
@@ -324,7 +325,7 @@ fn of_set(items: &[Seen<SetOp>], values: &[Value]) -> Vec<Claim> {
                     claims.push(Claim::NeverAdded { read: read.place, value: value.to_string() })
                 }
                 Some(false) => {
-                    // An addition says it better than a read.
+                    // An add is clearer evidence than a read, so list adds first.
                     let adds = items.iter().filter(|item| item.op == SetOp::Add(value.clone()));
                     let knows =
                         adds.chain(reads().filter(|item| tells(&item.op, value) == Some(true)));
@@ -376,8 +377,8 @@ fn of_two_values(items: &[Seen<SetOp>], values: &[Value]) -> Vec<Claim> {
     claims
 }
 
-/// Where a stretch that ends with the return of `stuck` may begin to be out of balance: as late as
-/// possible, and at the beginning of time.
+/// Returns the candidate starts of an unbalanced span that ends when `stuck` returns: the latest
+/// possible one, then the start of the history.
 fn starts(items: &[Seen<MutexOp>], stuck: usize) -> Vec<Option<usize>> {
     let Some(last) = items.iter().find(|item| item.place == stuck) else {
         return Vec::new();

@@ -1,27 +1,26 @@
-//! The elements that a read of a set saw, straight from its text, and a table of them: most are
-//! small integers, and a long answer has a million.
+//! Parses the elements of a set read directly from JSON text, and maps integer elements to ids.
+//! Most elements are small integers, and one read may list a million.
 
 use rustc_hash::FxHashMap;
 use serde_json::value::RawValue;
 
 use crate::model::Value;
 
-/// One element, as its canonical JSON text says it.
+/// A set element, parsed from canonical JSON text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Item<'t> {
     /// An integer that fits 64 bits.
     Integer(i64),
-    /// Anything else.
+    /// The JSON text of any other value.
     Text(&'t str),
 }
 
 impl<'t> Item<'t> {
-    /// The element with this canonical JSON text.
+    /// Parses an element from its canonical JSON text.
     pub(super) fn of(json: &'t str) -> Item<'t> {
         json.parse().map_or(Item::Text(json), Item::Integer)
     }
 
-    /// The element as models know it.
     pub(super) fn value(self) -> Value {
         match self {
             Item::Integer(integer) => Value::Integer(integer),
@@ -30,11 +29,11 @@ impl<'t> Item<'t> {
     }
 }
 
-/// Longest text of an integer that surely fits 64 bits.
+/// Maximum length of integer text that always fits an `i64`.
 const FITS: usize = 18;
 
-/// Hands over each element of a list, of a set as EDN's importer writes one, or of null, which is an
-/// empty one. `None` for anything else.
+/// Calls `visit` on each element of a JSON list, a set as the EDN importer writes it, or null
+/// (empty). Returns `None` for any other value.
 pub(super) fn each_item<'t>(json: &'t str, mut take: impl FnMut(Item<'t>)) -> Option<()> {
     let Some(inner) = integers(json)? else {
         let list: Vec<&RawValue> = serde_json::from_str(list(json)).ok()?;
@@ -44,7 +43,7 @@ pub(super) fn each_item<'t>(json: &'t str, mut take: impl FnMut(Item<'t>)) -> Op
     let (mut begin, mut number) = (0, 0_i64);
     for (place, byte) in inner.bytes().chain([b',']).enumerate() {
         if byte.is_ascii_digit() {
-            // Wrong if it is too long, but then it is read again.
+            // This wraps for long numbers, but those are parsed again below.
             number = number.wrapping_mul(10).wrapping_add(i64::from(byte - b'0'));
         } else if byte == b',' {
             let text = &inner[begin..place];
@@ -60,7 +59,7 @@ pub(super) fn each_item<'t>(json: &'t str, mut take: impl FnMut(Item<'t>)) -> Op
     Some(())
 }
 
-/// How many elements [`each_item`] would hand over.
+/// Returns the number of elements that [`for_each_element`] would visit.
 pub(super) fn count(json: &str) -> Option<usize> {
     match integers(json)? {
         Some("") => Some(0),
@@ -73,32 +72,33 @@ fn list(json: &str) -> &str {
     json.strip_prefix("{\"set\":").and_then(|rest| rest.strip_suffix('}')).unwrap_or(json)
 }
 
-/// What stands between the brackets of a list of integers; `None` within if it has others.
+/// Returns the text between the brackets of an integer list, `Some(None)` for another list, or
+/// `None` for a non-list.
 fn integers(json: &str) -> Option<Option<&str>> {
     if json == "null" {
         return Some(Some(""));
     }
     let inner = list(json).strip_prefix('[')?.strip_suffix(']')?;
-    // Every byte is looked at, so that many are at once.
+    // No early exit, so that the loop vectorises.
     let is_plain = |byte: u8| byte.is_ascii_digit() | (byte == b',') | (byte == b'-');
     Some(inner.bytes().fold(true, |all, byte| all & is_plain(byte)).then_some(inner))
 }
 
-/// Numbers by integers: near zero by place, else by hash.
+/// A map from integers to ids: an array for small non-negative keys, a hash map for the rest.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Table {
     near: Vec<u32>,
     far: FxHashMap<i64, u32>,
 }
 
-/// No number.
+/// Sentinel for an integer without an id.
 pub(super) const NONE: u32 = u32::MAX;
 
-/// How many places there may be for each number.
+/// Maximum number of array slots per stored integer.
 const ROOM: usize = 8;
 
 impl Table {
-    /// The number of an integer, or [`NONE`].
+    /// Returns the id of `integer`, or [`NONE`].
     pub(super) fn get(&self, integer: i64) -> u32 {
         let near = usize::try_from(integer).ok().and_then(|place| self.near.get(place));
         match near {
@@ -107,7 +107,8 @@ impl Table {
         }
     }
 
-    /// Gives an integer a number other than [`NONE`]. `len` is how many integers have one.
+    /// Maps `integer` to `id`, which must not be [`NONE`]. `len` is the number of integers already
+    /// mapped.
     pub(super) fn set(&mut self, integer: i64, number: u32, len: usize) {
         if let Some(known) = self.far.get_mut(&integer) {
             *known = number;

@@ -1,22 +1,22 @@
-//! What an algorithm for one model answers, before the general search is asked.
+//! Defines the interface of the model-specific algorithms that run before the general search.
 
 use super::problem::Problem;
 use crate::linearizability::budget::Meter;
 use crate::model::Value;
 
-/// The answer of a fast algorithm. None of them is trusted: an order is replayed, a refutation
-/// searched again on its few operations.
+/// Result of a fast algorithm. It is not trusted: an order is replayed, and a refutation is
+/// confirmed by searching the operations it cites.
 #[derive(Debug)]
 pub(super) enum Fast {
-    /// Items in a linearization order.
+    /// Item indices in linearization order.
     Order(Vec<u32>),
-    /// These items, of which only these values count, have no order.
+    /// These items, projected onto these values, have no linearization.
     Refuted { items: Vec<u32>, values: Vec<Value> },
-    /// It does not know.
+    /// The algorithm cannot decide this problem.
     Open,
 }
 
-/// A fast algorithm for a model with these operations.
+/// A named, specialised algorithm for a model whose operations have type `Op`.
 pub(super) struct Algorithm<Op> {
     pub(super) name: &'static str,
     pub(super) decide: fn(&Problem<Op>, &Meter<'_>) -> Fast,

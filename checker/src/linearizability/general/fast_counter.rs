@@ -1,9 +1,9 @@
-//! Counters: every read lies between what was certainly added before it and what may have been added
-//! or taken away by then.
+//! Checks that every counter read lies between the least and greatest sums that the adds allow at
+//! that time.
 //!
-//! It only refutes. Within the bounds some sums may be out of reach (with one pending addition of 5
-//! nobody reads 3; Jepsen's `counter` checker, which stops here, accepts that), so the search has
-//! the last word.
+//! This check can only refute. Some sums within the bounds are unreachable: with one pending add of
+//! 5, no read can return 3. Jepsen's `counter` checker stops here and accepts that read; Squall
+//! goes on to search.
 
 use super::fast::Fast;
 use super::problem::Problem;
@@ -46,14 +46,14 @@ pub(super) fn decide(problem: &Problem<CounterOp>) -> Fast {
     Fast::Open
 }
 
-/// What was added, and what was taken away as a negative number.
+/// A sum of adds, split into its positive and negative parts.
 #[derive(Clone, Copy, Default)]
 struct Sum {
     added: i128,
     taken: i128,
 }
 
-/// Running sums over time.
+/// Prefix sums of amounts, sorted by time.
 struct Sums(Vec<(i64, Sum)>);
 
 impl Sums {

@@ -1,20 +1,20 @@
-//! Queues whose values are all different: exact, O(n log n).
+//! Checks queues whose values are unique. The check is exact and takes O(n log n).
 //!
-//! What can be wrong is one of four things (Henzinger, Sezgin and Vafeiadis, Aspect-oriented
-//! linearizability proofs, CONCUR 2013): a value dequeued that was not enqueued before, dequeued
-//! twice, out of order, or an `empty` while something was certainly there. Write x→y if x must be
-//! enqueued before y because its enqueue had returned, or be dequeued before y for the same reason;
-//! values that stay count as dequeued after everything. Both relations are interval orders and have
-//! no two disjoint steps without a shortcut, so if → has a cycle it has one of two values, and one
-//! sweep finds it. What returned as dequeued before another value's enqueue began is before it as
-//! well, and adds no cycle.
+//! There are four kinds of violation (Henzinger, Sezgin and Vafeiadis, Aspect-oriented
+//! linearizability proofs, CONCUR 2013): a value dequeued without an earlier enqueue, dequeued
+//! twice, or dequeued out of order, and an `empty` while a value was certainly present. Write x→y
+//! if x's enqueue precedes y's in real time, or x's dequeue precedes y's. Values never dequeued
+//! count as dequeued last. Both relations are interval orders, in which two disjoint edges always
+//! have a shortcut, so any cycle in → implies one of length two, and one sweep finds it. A value
+//! dequeued before another's enqueue began also precedes it, but adds no cycle.
 //!
-//! A dequeue of unknown outcome may have taken any value that would otherwise be out of order. It
-//! has only a beginning, so the earliest such dequeue goes to the value that is needed away first.
+//! An indeterminate dequeue may have removed any value that would otherwise be out of order. It has
+//! only an invocation time, so the earliest one is assigned to the value that must be removed
+//! first.
 //!
-//! An `empty` needs a moment at which nothing must be there: outside the union of the open
-//! intervals between a value's enqueue's return and its dequeue's invocation. Such a moment parts
-//! the history in two: a value lies before it if both its operations had begun by then.
+//! An `empty` needs an instant outside every open interval between a value's enqueue returning and
+//! its dequeue beginning. That instant splits the history: a value lies before it if both its
+//! operations had begun by then.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
@@ -26,7 +26,7 @@ use super::problem::Problem;
 use crate::history::interval::NEVER;
 use crate::model::{QueueOp, Value};
 
-/// A closed interval; the item it is of.
+/// The closed real-time interval of a queue operation, and its item index.
 #[derive(Debug, Clone, Copy)]
 struct Span {
     begin: i64,
@@ -34,10 +34,10 @@ struct Span {
     item: Option<u32>,
 }
 
-/// After everything: the dequeue of a value that stays.
+/// Placeholder dequeue, after all times, of a value that stays in the queue.
 const STAYS: Span = Span { begin: NEVER, end: NEVER, item: None };
 
-/// A value with its one enqueue.
+/// A value with its unique enqueue and its dequeue.
 #[derive(Debug, Clone)]
 struct Element<'a> {
     value: &'a Value,
@@ -50,8 +50,8 @@ pub(super) fn decide(problem: &Problem<QueueOp>) -> Fast {
         Ok(queue) => queue,
         Err(answer) => return answer,
     };
-    // Which values unseen dequeues took also decides when the queue was empty: left to the search
-    // where it matters.
+    // The values that indeterminate dequeues removed also determine when the queue was empty, so
+    // such refutations are left to the search.
     let tangled = !queue.unseen.is_empty() && !queue.empties.is_empty();
     let refuted = queue.give_to_unseen().or_else(|| queue.out_of_order());
     let moments = match refuted.map_or_else(|| queue.moments_of_empties(), Err) {
@@ -95,7 +95,7 @@ impl<'a> Queue<'a> {
                     Some(other) if other.end != NEVER && span.end != NEVER => {
                         twice = twice.or(Some(value))
                     }
-                    // One that need not have happened gives way to one that has.
+                    // Prefer a required dequeue to an optional one.
                     Some(other) if other.end == NEVER && span.end != NEVER => *other = span,
                     Some(_) => {}
                 },
@@ -123,7 +123,7 @@ impl<'a> Queue<'a> {
             if dequeue.end < enqueue.begin {
                 return refuted(value);
             }
-            // Nobody knows whether it was there, and nobody saw it.
+            // The enqueue is indeterminate and the value was never observed, so ignore it.
             if enqueue.end == NEVER && dequeue.end == NEVER {
                 continue;
             }
@@ -132,14 +132,14 @@ impl<'a> Queue<'a> {
         Ok(Queue { problem, elements, empties, unseen })
     }
 
-    /// Lets unseen dequeues take values that are in the way; refutes if there are not enough of
-    /// them in time.
+    /// Assigns indeterminate dequeues to values that block the FIFO order. Returns a refutation if
+    /// too few began in time.
     fn give_to_unseen(&mut self) -> Option<Fast> {
         if self.unseen.is_empty() {
             return None;
         }
-        // Dequeued values by the begin of their enqueue, and the first return of a dequeue from
-        // each on.
+        // Dequeued values sorted by enqueue invocation, with the suffix minimum of their dequeue
+        // returns.
         let mut after: Vec<(i64, i64, usize)> = (0..self.elements.len())
             .filter(|&place| self.elements[place].dequeue.end != NEVER)
             .map(|place| {
@@ -179,14 +179,14 @@ impl<'a> Queue<'a> {
         None
     }
 
-    /// Two values of which each must be before the other.
+    /// Returns a refutation if two values must each precede the other.
     fn out_of_order(&self) -> Option<Fast> {
         let mut by_begin: Vec<usize> = (0..self.elements.len()).collect();
         by_begin.sort_by_key(|&place| Reverse(self.elements[place].enqueue.begin));
         let mut by_end = by_begin.clone();
         by_end.sort_by_key(|&place| Reverse(self.elements[place].enqueue.end));
         let mut later = by_begin.into_iter().peekable();
-        // Of the values enqueued certainly after x, the one dequeued first.
+        // Among the values certainly enqueued after x, the one whose dequeue returned first.
         let mut first: Option<usize> = None;
         for x in by_end {
             let enqueued_ns = self.elements[x].enqueue.end;
@@ -207,7 +207,7 @@ impl<'a> Queue<'a> {
         None
     }
 
-    /// A moment for each `empty`, with its item.
+    /// Returns a linearization point for each `empty`, paired with its item, or else a refutation.
     fn moments_of_empties(&self) -> Result<Vec<(i64, u32)>, Fast> {
         let present = |element: &Element<'_>| (element.enqueue.end, element.dequeue.begin);
         let mut spans: Vec<(i64, i64)> =
@@ -235,7 +235,7 @@ impl<'a> Queue<'a> {
         Ok(moments)
     }
 
-    /// A chain of values of which one was certainly there at each moment of `empty`.
+    /// Refutes `empty` with a chain of values of which at least one was present at every instant.
     fn never_empty(&self, empty: &Span) -> Fast {
         let mut at_ns = empty.begin;
         let mut values = Vec::new();
@@ -254,7 +254,7 @@ impl<'a> Queue<'a> {
         refuted(self.problem, values, &empty)
     }
 
-    /// The order, given where each `empty` is.
+    /// Builds the linearization, given the linearization point of each `empty`.
     fn order(&self, empties: &[(i64, u32)]) -> Vec<u32> {
         let mut moments: Vec<i64> = empties.iter().map(|&(moment, _)| moment).collect();
         moments.dedup();
@@ -276,7 +276,7 @@ impl<'a> Queue<'a> {
                 enqueued_ns = enqueued_ns.max(enqueue.begin);
                 dequeued_ns = dequeued_ns.max(dequeue.begin).max(enqueued_ns);
                 events.extend(enqueue.item.map(|item| (enqueued_ns, epoch, 0, rank, item)));
-                // Past every time only what need not happen is left.
+                // Only optional dequeues remain beyond the last finite time.
                 let dequeue = dequeue.item.filter(|_| dequeued_ns != NEVER);
                 events.extend(dequeue.map(|item| (dequeued_ns, epoch, 1, rank, item)));
             }
@@ -289,7 +289,7 @@ impl<'a> Queue<'a> {
         events.into_iter().map(|(.., item)| item).collect()
     }
 
-    /// The group in an order that → allows: again and again a value that no other left must
+    /// Sorts `group` topologically by →, repeatedly taking a value that no remaining one must
     /// precede.
     fn first_in_first_out(&self, group: &[usize], taken: &mut [bool]) -> Vec<usize> {
         let sorted = |time_ns: &dyn Fn(&Element<'_>) -> i64| {
@@ -318,8 +318,7 @@ impl<'a> Queue<'a> {
             {
                 ready.push(Reverse((self.elements[place].dequeue.begin, place)));
             }
-            // Without a cycle there is always one; an order cut short here would be refused by the
-            // replay.
+            // Without a cycle a value is always ready. The replay would reject a truncated order.
             let Some(Reverse((_, place))) = ready.pop() else { break };
             taken[place] = true;
             order.push(place);
@@ -328,11 +327,11 @@ impl<'a> Queue<'a> {
     }
 }
 
-/// The operations that may have to do with these values, and `others`.
+/// Builds a refutation from all operations that may involve `values`, plus the items in `others`.
 fn refuted(problem: &Problem<QueueOp>, values: Vec<Value>, others: &[u32]) -> Fast {
     let on_values = |number: &u32| match problem.op(*number) {
         QueueOp::Enqueue(value) | QueueOp::Dequeue(value) => values.contains(value),
-        // It may have taken any of them.
+        // An indeterminate dequeue may have removed any of the values.
         QueueOp::DequeueUnseen => true,
         QueueOp::Empty => false,
     };

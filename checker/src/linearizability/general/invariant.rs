@@ -11,11 +11,11 @@ use crate::linearizability::{Ended, Options};
 use crate::model::ModelChoice;
 use crate::parallel;
 
-/// How every object of these models is decided, as reports name it.
+/// Algorithm name that reports show for invariant checks.
 const ALGORITHM: &str = "invariant";
 
-/// Judges every object of a history, in the order of their keys. There is nothing to judge by a
-/// model whose objects need an order.
+/// Checks every object of a history against the model's invariant, in key order. Returns no results
+/// for a model that needs a linearizability search.
 pub fn check(history: &History, choice: ModelChoice, options: &Options<'_>) -> Vec<ModelResult> {
     if choice == ModelChoice::PlainCounter {
         return check_model(history, ModelChoice::Counter, options);
@@ -23,7 +23,7 @@ pub fn check(history: &History, choice: ModelChoice, options: &Options<'_>) -> V
     let Some(rule) = Rule::of(choice) else { return Vec::new() };
     let by_key = ByKey::of(history);
     let keys: Vec<Option<KeyId>> = by_key.keys().collect();
-    // Without a key it may have changed any object.
+    // An unsupported operation without a key may have changed any object.
     let is_stranger =
         |operation: &&Operation| operation.key.is_none() && rule.is_foreign(history, operation);
     let stranger = history.operations.iter().find(is_stranger).filter(|_| keys.len() > 1);
@@ -57,8 +57,8 @@ pub fn check(history: &History, choice: ModelChoice, options: &Options<'_>) -> V
     })
 }
 
-/// The violation of an object that [`check`] found broken, in words. The rule is asked again: of a
-/// million broken objects one is told.
+/// Describes the violation of an object that [`check`] found invalid. Runs the check again instead
+/// of storing descriptions, because only one of possibly millions of invalid objects is reported.
 pub(crate) fn breach(
     history: &History,
     choice: ModelChoice,

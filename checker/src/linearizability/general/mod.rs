@@ -1,21 +1,22 @@
-//! Linearizability of any [`Model`]: split into objects, a fast algorithm where one is known, the
-//! general search otherwise.
+//! Checks linearizability against any [`Model`]. The history is split into objects, and each is
+//! checked by a specialised algorithm if there is one, or else by the general search.
 //!
 //! | model | first | then |
 //! |---|---|---|
 //! | queue | [`aspects`](fast_queue): values enqueued once, O(n log n) | search |
-//! | set | [`chain`]: only added to, read whole; linear in the answers | search, per element where nothing reads the whole |
+//! | set | [`chain`]: grow-only, read in full; linear in the size of the reads | search, per element if nothing reads the full set |
 //! | counter | [`bounds`](fast_counter): refutes only | [`sums`]: only added to; then search |
 //! | mutex | – | search, which never branches |
 //! | kv | [`texts`]: written, appended to and read; about linear | search |
 //! | register, cas-register, any other | – | search |
 //!
-//! The answer names the algorithm that gave it. A fast algorithm is not believed: its order is
-//! replayed, its refutation searched again on the few operations it names; if either fails, the
-//! search decides.
+//! The result names the deciding algorithm. Fast algorithms are not trusted: an order is replayed,
+//! and a refutation is confirmed by searching the few operations it cites. If that fails, the
+//! general search decides.
 //!
-//! An operation of unknown outcome may take effect at any time after its invocation, or never; a
-//! definite failure did not happen, and says nothing unless the model reads it ([`Model::failed`]).
+//! An indeterminate operation may take effect at any time after its invocation, or never. A
+//! definite failure had no effect, and is ignored unless the model interprets it
+//! ([`Model::failed`]).
 
 pub mod verify;
 
@@ -66,36 +67,36 @@ pub use crate::model::ModelChoice;
 use crate::model::{CasRegister, Counter, Model, Mutex, Queue, Register, Value};
 use crate::verdict::Verdict;
 
-/// What was found out about one object.
+/// Result of checking one object against a model.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModelResult {
-    /// Its key, the first if operations join several; `None` for operations without one.
+    /// The object's key (the first, if operations join several), or `None` for keyless operations.
     pub key: Option<KeyId>,
-    /// Its keys' names, `a, b`, or an element of one, `a/5`. Not escaped.
+    /// Unescaped display name: the keys, as in `a, b`, or a set element, as in `a/5`.
     pub name: String,
-    /// The places of its operations, whatever their outcome.
+    /// Indices of the object's operations, whatever their outcome.
     pub places: Vec<u32>,
-    /// How it was decided: `aspects`, `chain`, `bounds`, `texts`, `search`; `invariant` if it needs
-    /// no order.
+    /// The deciding algorithm: `aspects`, `chain`, `bounds`, `texts`, `search`, or `invariant` for
+    /// a model that needs no order.
     pub algorithm: &'static str,
     /// The verdict and its proof.
     pub answer: Answer,
 }
 
-/// A verdict with what proves it.
+/// The verdict on one object, with its evidence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// Linearizable: in this order, of places in [`History::operations`]; replayed. Empty if the
+    /// Linearizable in this replayed order of indices into [`History::operations`]. Empty if the
     /// model needs no order.
     Valid(Vec<usize>),
-    /// Not linearizable, or against an [invariant](crate::invariants).
+    /// Not linearizable, or an [invariant](crate::invariants) is violated.
     Invalid(Box<Refusal>),
-    /// Not decided.
+    /// The check reached no verdict.
     Unknown(Undecided),
 }
 
 impl Answer {
-    /// The verdict in a word.
+    /// Returns the verdict without its evidence.
     pub fn verdict(&self) -> Verdict {
         match self {
             Answer::Valid(_) => Verdict::Valid,
@@ -105,27 +106,27 @@ impl Answer {
     }
 }
 
-/// Why an object is undecided, and how far it is proved.
+/// The reason why an object is undecided, and how much of its history is proved linearizable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Undecided {
-    /// What ended the search, lower case, without a full stop.
+    /// Why the search stopped, in lower case, without a full stop.
     pub reason: String,
-    /// The limit, if one ended it.
+    /// The limit that stopped the search, if any.
     pub end: Option<Ended>,
-    /// An order of everything that returned before `proved_ns`: that much is linearizable.
+    /// A linearization of every operation that returned before `proved_ns`.
     pub prefix: Vec<usize>,
-    /// Up to when it is proved, in nanoseconds.
+    /// Time up to which the object is proved linearizable.
     pub proved_ns: u64,
-    /// The operation that returned then and could not be placed yet, and the first invocation among
-    /// those that were open with it.
+    /// The operation that returned at `proved_ns` and was not yet linearized, and the earliest
+    /// invocation time among the operations pending with it.
     pub window: Option<(usize, u64)>,
-    /// Most operations that were open at once, those of unknown outcome left out.
+    /// Maximum number of concurrent operations, not counting indeterminate ones.
     pub concurrency: usize,
-    /// How many operations are of unknown outcome and say something.
+    /// Number of indeterminate operations that are relevant to the model.
     pub unknown: usize,
 }
 
-/// Judges every object of a history, in the order of their first operations.
+/// Checks every object of a history, in the order of their first operations.
 pub fn check_model(
     history: &History,
     choice: ModelChoice,
@@ -146,7 +147,7 @@ pub fn check_model(
     }
 }
 
-/// Judges every object of a history by a model of one's own, by the general search.
+/// Checks every object of a history against a custom model, using the general search.
 pub fn check_model_of<M: Model<Op: Send + Sync> + Sync>(
     history: &History,
     model: &M,
@@ -172,7 +173,7 @@ fn weight<Op>(part: &Part<Op>) -> u64 {
     part.items.len() as u64
 }
 
-/// Which limit left an object unknown, if one did.
+/// Returns the limit that left the object undecided, if any.
 fn ended(result: &ModelResult, _: &Budget) -> Option<Ended> {
     match &result.answer {
         Answer::Unknown(undecided) => undecided.end,
@@ -180,7 +181,7 @@ fn ended(result: &ModelResult, _: &Budget) -> Option<Ended> {
     }
 }
 
-/// Judges one object, of whose memory so many bytes are taken already.
+/// Checks one object, with `reserved_bytes` of its memory budget already in use.
 fn result_of<M: Model>(
     history: &History,
     model: &M,
@@ -198,7 +199,7 @@ fn result_of<M: Model>(
     result
 }
 
-/// Longest name of a function in a reason, in characters.
+/// Maximum characters of a function name quoted in an unknown verdict's reason.
 const FUNCTION_CHARS_MAX: usize = 40;
 
 fn check_part<M: Model>(
@@ -239,19 +240,19 @@ struct Check<'a, M: Model> {
     problem: &'a Problem<M::Op>,
 }
 
-/// The first moment at which a fast algorithm refutes a history.
+/// The shortest prefix of a history that a fast algorithm refutes.
 struct RefutedCut {
-    /// An order of what had returned before.
+    /// A linearization of the operations that returned before `stuck`.
     prefix: Vec<u32>,
-    /// The operation that then returned.
+    /// The item whose return ends the refuted prefix.
     stuck: u32,
-    /// The witness: items of the whole problem, and values.
+    /// The counterexample's items, numbered as in the whole problem. `values` holds its values.
     items: Vec<u32>,
     values: Vec<Value>,
 }
 
-/// Most operations of an object of which a fast algorithm also says how far it is linearizable,
-/// which takes it some twenty passes.
+/// Largest object, in operations, for which a fast algorithm also finds the shortest refuted
+/// prefix. That takes about twenty passes.
 const CUT_OPERATIONS_MAX: usize = 1 << 18;
 
 impl<M: Model> Check<'_, M> {
@@ -284,8 +285,8 @@ impl<M: Model> Check<'_, M> {
         Some(Answer::Invalid(Box::new(refusal)))
     }
 
-    /// The earliest return at which the history up to then is refuted, as it is at that of `stuck`.
-    /// A history refuted once stays so, so halving finds it.
+    /// Bisects for the earliest return, no later than that of `stuck`, at which the history is
+    /// refuted. Every extension of a refuted prefix is also refuted.
     fn first_refuted_cut(
         &self,
         algorithm: &Algorithm<M::Op>,
@@ -298,7 +299,7 @@ impl<M: Model> Check<'_, M> {
         let (mut low, mut allowed) = (0, None);
         let mut is_first = true;
         while low < refuted {
-            // Most often there is only one violation, and just before it all was well.
+            // There is usually a single violation, so first try the prefix just before it.
             let half = low + (refuted - low) / 2;
             let middle = if std::mem::take(&mut is_first) { refuted - 1 } else { half };
             let cut = cut(middle);
@@ -308,8 +309,8 @@ impl<M: Model> Check<'_, M> {
                     low = middle + 1;
                     allowed = Some((cut, order));
                 }
-                // It may be refuted or not; what cannot refute more is taken as allowed, so that
-                // the cut is one it refutes.
+                // Treat an undecided prefix as valid, so that the result is a prefix that this
+                // algorithm refutes.
                 Fast::Open => low = middle + 1,
             }
         }
@@ -318,7 +319,7 @@ impl<M: Model> Check<'_, M> {
         let Fast::Refuted { items, values } = (algorithm.decide)(&cut, meter) else {
             return None;
         };
-        // The items of a cut have numbers of their own.
+        // A prefix numbers its items separately, so map them back.
         let number_of = |cut: &Problem<M::Op>, item: u32| {
             let of = cut.items[item as usize];
             let key = |item: &problem::Item| (item.invoked_ns, item.place);
@@ -374,8 +375,8 @@ impl<M: Model> Check<'_, M> {
         })
     }
 
-    /// The first invocation among the operations that were open and not placed when `first`
-    /// returned.
+    /// Returns the earliest invocation among the required operations still unlinearized when
+    /// `first` returned.
     fn open_since(&self, placed: &[u32], first: u32) -> u64 {
         let placed: FxHashSet<u32> = placed.iter().copied().collect();
         let until_ns = self.problem.items[first as usize].returned_ns;

@@ -1,5 +1,5 @@
-//! The history in parts that cannot influence one another: objects, joined where an operation spans
-//! several.
+//! Splits a history into independent parts. Each part is one object, or several that an operation
+//! spans.
 
 use std::collections::BTreeMap;
 
@@ -11,17 +11,17 @@ use crate::history::interval::interval;
 use crate::history::operation::{KeyId, Operation};
 use crate::model::{Call, Foreign, Model, Touches, Value};
 
-/// One part, in the order of its first operation.
+/// The operations of one independent part of a history.
 pub(super) struct Part<Op> {
-    /// Its first key.
+    /// The key of the part's first operation.
     pub(super) key: Option<KeyId>,
-    /// Its keys, and the element if it is a part of one.
+    /// Display name: the part's keys, or `key/element` for one member of an object.
     pub(super) name: String,
-    /// The places of all its operations, whatever their outcome.
+    /// Indices of all the part's operations, whatever their outcome.
     pub(super) places: Vec<u32>,
-    /// Those that say something.
+    /// The operations that are relevant to the model, with their intervals.
     pub(super) items: Vec<(Item, Op)>,
-    /// The place of the first operation that the model does not know.
+    /// Index of the first operation that the model does not support.
     pub(super) foreign: Option<u32>,
 }
 
@@ -40,7 +40,7 @@ impl<Op> Part<Op> {
     }
 }
 
-/// The operations at `places`, which are all those of one key and touch no other.
+/// Builds the part for the operations at `indices`, which must all touch only `key`.
 pub(super) fn of_key<M: Model>(
     history: &History,
     model: &M,
@@ -65,7 +65,7 @@ pub(super) fn of_key<M: Model>(
     part
 }
 
-/// Splits a history by what its operations touch.
+/// Splits a history by the objects that its operations touch. Parts are ordered by first operation.
 pub(super) fn split<M: Model>(history: &History, model: &M) -> Vec<Part<M::Op>> {
     let mut nodes = Nodes::of(history);
     let mut read = Vec::with_capacity(history.operations.len());
@@ -73,9 +73,10 @@ pub(super) fn split<M: Model>(history: &History, model: &M) -> Vec<Part<M::Op>> 
         let call = Call::of(history, operation);
         let op = meaning(model, &call);
         let node = match (&op, model.touches(&call)) {
-            // What says nothing joins nothing.
+            // An irrelevant operation joins no objects.
             (Ok(None), _) => nodes.object(operation),
-            // What nobody knows may have changed all of its object, and without a key any object.
+            // An unsupported operation may have changed its whole object, or any object if it has
+            // no key.
             (Err(_), touches) => {
                 nodes.touches_any |= operation.key.is_none() || touches == Touches::Any;
                 nodes.whole(operation)
@@ -110,8 +111,8 @@ pub(super) fn split<M: Model>(history: &History, model: &M) -> Vec<Part<M::Op>> 
         part.take(history, place, op);
     }
     name(&mut parts, &places, &mut nodes, history);
-    // An object whose elements are judged one by one has nothing of its own left but operations
-    // that say nothing.
+    // An object whose elements are checked separately has only irrelevant operations left, so drop
+    // it.
     let split = |part: &Part<M::Op>| {
         part.items.is_empty() && part.foreign.is_none() && nodes.has_members(part.key)
     };
@@ -119,7 +120,7 @@ pub(super) fn split<M: Model>(history: &History, model: &M) -> Vec<Part<M::Op>> 
     parts
 }
 
-/// Keys that a part's name spells out.
+/// Maximum number of keys listed in a part's name.
 const NAMES_MAX: usize = 10;
 
 fn name<Op>(
@@ -151,14 +152,14 @@ fn name<Op>(
     }
 }
 
-/// A union-find over objects and members. Node 0 is the object without a key, then the keys follow,
-/// then what is only named within values.
+/// A union-find forest over objects and their members. Node 0 is the keyless object. The keys
+/// follow, then members and keys that occur only inside values.
 struct Nodes {
     parents: Vec<u32>,
-    /// Whether an operation touches the whole object, by object.
+    /// For each object, whether some operation touches it as a whole.
     read_whole: Vec<bool>,
     touched: Vec<bool>,
-    /// Whether an operation may touch anything, which makes one object of all.
+    /// Whether some operation may touch any object, which merges all of them.
     touches_any: bool,
     members: BTreeMap<(Value, u32), u32>,
     named: BTreeMap<String, u32>,
@@ -254,7 +255,7 @@ impl Nodes {
 
     fn unite(&mut self, one: u32, other: u32) {
         let (one, other) = (self.root(one), self.root(other));
-        // The smaller number is the root, whatever the order of the calls.
+        // The smaller node becomes the root, so the result is independent of call order.
         self.parents[one.max(other) as usize] = one.min(other);
     }
 }

@@ -1,31 +1,28 @@
-//! Which operations may come next: a list of invocations and returns in time, from which placed
-//! operations are lifted.
+//! Tracks which operations may be linearized next, in a time-ordered list of invocations and
+//! returns from which linearized operations are unlinked.
 //!
-//! The list is Lowe's (Testing for Linearizability, CCPE 2017, section 3): everything before the
-//! first return in it may come next. An operation that need not happen has no return; such ones
-//! wait in a queue per class, since of equal ones the earliest may always stand for the others.
+//! The list follows Lowe (Testing for Linearizability, CCPE 2017, section 3): any operation invoked
+//! before the first return in the list may come next. Optional operations have no return. They wait
+//! in one queue per class, since the earliest of equal operations can always replace the others.
 
 use super::problem::Problem;
 use crate::history::interval::NEVER;
 
-/// No operation.
+/// Sentinel for a missing item or slot.
 const NONE: u32 = u32::MAX;
 
 pub(super) struct Pending {
-    /// The items' times and classes.
     items: Vec<super::problem::Item>,
-    /// Whose event each node is: nodes `1..` are the events in time order, invocations first at
-    /// ties; node 0 is the head.
+    /// Doubly linked list of events in time order, invocations first at ties. Node 0 is the head.
     nodes: Vec<Node>,
-    /// Each item's nodes; 0 if it has none.
+    /// Node of each item's invocation (and, in `returns`, of its return), or 0 if it has none.
     invocations: Vec<u32>,
     returns: Vec<u32>,
-    /// Optional items per class, in the order of their invocations, and how many of them are
-    /// placed.
+    /// Per class, the optional items in invocation order and the number already linearized.
     optional: Vec<(Vec<u32>, usize)>,
-    /// Each class' place in `optional`.
+    /// Index of each class in `optional`.
     optional_of_class: Vec<u32>,
-    /// The earliest to return of each class among the candidates; `NONE` between calls.
+    /// Scratch space for the earliest-returning candidate of each class. All `NONE` between calls.
     best: Vec<u32>,
     required_left: usize,
 }
@@ -79,17 +76,16 @@ impl Pending {
         pending
     }
 
-    /// Whether everything that must happen has been placed.
+    /// Returns whether every required operation has been linearized.
     pub(super) fn is_done(&self) -> bool {
         self.required_left == 0
     }
 
-    /// Fills `candidates` with the operations that may come next, at most one per class, the
-    /// earliest to return first. Returns the first operation that must have come before time can
-    /// pass its return.
+    /// Fills `candidates` with the operations that may come next, at most one per class, earliest
+    /// return first. Returns the required operation that returns first.
     ///
-    /// Of two equal operations that may both come next, the one that returns first may always be
-    /// taken: in an order that takes the other one, they can change places.
+    /// Of two equal candidates it suffices to try the one that returns first, because they can be
+    /// swapped in any order that starts with the other.
     pub(super) fn candidates(&mut self, candidates: &mut Vec<u32>) -> Option<u32> {
         candidates.clear();
         let mut node = self.nodes[0].next;
@@ -121,7 +117,7 @@ impl Pending {
         first
     }
 
-    /// Takes a candidate out.
+    /// Removes a candidate that has been linearized.
     pub(super) fn place(&mut self, item: u32) {
         if !self.items[item as usize].is_required() {
             self.optional_of(item).1 += 1;
@@ -137,7 +133,7 @@ impl Pending {
         }
     }
 
-    /// Puts the item that was placed last back.
+    /// Undoes `remove` for the most recently removed item.
     pub(super) fn put_back(&mut self, item: u32) {
         if !self.items[item as usize].is_required() {
             self.optional_of(item).1 -= 1;
@@ -153,12 +149,12 @@ impl Pending {
         }
     }
 
-    /// Where a required item's return stands among the events.
+    /// Returns the position of a required item's return among the events.
     pub(super) fn return_place(&self, item: u32) -> u32 {
         self.returns[item as usize]
     }
 
-    /// How much memory it takes.
+    /// Returns the approximate memory use in bytes.
     pub(super) fn bytes(&self) -> u64 {
         (self.nodes.len() * size_of::<Node>()
             + self.items.len() * (size_of::<super::problem::Item>() + 12)) as u64

@@ -1,5 +1,5 @@
-//! What the search is asked: the operations of one object in the model's words, with their
-//! intervals.
+//! Defines the input of the general search: one object's operations as model operations, with their
+//! real-time intervals.
 
 use rustc_hash::FxHashMap;
 
@@ -7,15 +7,15 @@ use crate::history::interval::NEVER;
 use crate::history::operation::Outcome;
 use crate::model::{Call, Foreign, Model, Value};
 
-/// One operation that says something.
+/// The index, interval and class of an operation that is relevant to the model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Item {
     /// Its place in [`History::operations`](crate::history::History::operations).
     pub(super) place: u32,
     pub(super) invoked_ns: i64,
-    /// With the clock error added; [`NEVER`] if it need not happen.
+    /// Return time plus the clock error, or [`NEVER`] if the operation need not take effect.
     pub(super) returned_ns: i64,
-    /// Its place in [`Problem::ops`]: items of one class do the same and saw the same.
+    /// Index into [`SearchProblem::ops`]. Items of one class have the same effect and result.
     pub(super) class: u32,
 }
 
@@ -25,16 +25,17 @@ impl Item {
     }
 }
 
-/// The operations of one object.
+/// The operations of one object, prepared for the search.
 #[derive(Debug)]
 pub(super) struct Problem<Op> {
-    /// In the order of their invocations.
+    /// The items, sorted by invocation.
     pub(super) items: Vec<Item>,
-    /// The different operations.
+    /// The distinct model operations, one per class.
     pub(super) ops: Vec<Op>,
 }
 
-/// What an operation is to a model; `None` if it tells nothing.
+/// Converts `call` to a model operation, or to `None` if it neither changes nor observes the
+/// object.
 pub(in crate::linearizability) fn meaning<M: Model>(
     model: &M,
     call: &Call<'_>,
@@ -70,9 +71,8 @@ impl<Op: Clone + Eq + std::hash::Hash> Problem<Op> {
         &self.ops[self.items[item as usize].class as usize]
     }
 
-    /// The items up to the return of `stuck`. What returned later need not have happened by then,
-    /// so it becomes optional: if the whole has a linearization, its operations that took effect up
-    /// to that moment are one of the part.
+    /// Returns the prefix of the problem that ends when `stuck` returns. Later returns become
+    /// optional, so any linearization of the whole problem, cut at that time, is one of the prefix.
     pub(super) fn until(&self, stuck: u32) -> Problem<Op> {
         let end = self.items[stuck as usize];
         let last = (end.returned_ns, stuck);
@@ -87,7 +87,7 @@ impl<Op: Clone + Eq + std::hash::Hash> Problem<Op> {
         Problem::of(&items.collect::<Vec<_>>())
     }
 
-    /// Only some items, and of their values only some.
+    /// Returns the problem restricted to the selected items and values.
     pub(super) fn project<M: Model<Op = Op>>(
         &self,
         model: &M,

@@ -1,5 +1,5 @@
-//! What proves an object's verdict under any model: an order, a claim, or a window small enough to
-//! try every order of it.
+//! Defines the proof of an object's verdict under any model: a linearization, a claim, or a window
+//! small enough to check by brute force.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,44 +11,44 @@ use crate::linearizability::replay::related;
 use crate::model::{Echoes, Model, ModelChoice, ReturningCounter, Value};
 use crate::verdict::Verdict;
 
-/// One object's verdict, and by the verdict one of the members that follow.
+/// An object's verdict and its evidence. The verdict determines which optional field is set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ModelProof {
-    /// Its keys, or the element of a set; empty for operations without a key.
+    /// The object's keys or set element, or empty for keyless operations.
     pub object: String,
-    /// Valid, invalid or unknown.
+    /// The claimed verdict: valid, invalid or unknown.
     pub verdict: Verdict,
-    /// Of a valid object: the places in [`History::operations`] of what happened, in an order that
-    /// the model allows.
+    /// For a valid object, a linearization of the operations that took effect, as indices into
+    /// [`History::operations`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub order: Option<Vec<usize>>,
-    /// Of an invalid one: what is wrong.
+    /// For an invalid object, the claim that explains the violation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claim: Option<Claim>,
-    /// Of an invalid one without a claim: operations that have no order.
+    /// For an invalid object without a claim, operations that have no linearization.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub window: Option<WindowProof>,
-    /// Of an unknown one: why nobody knows.
+    /// For an unknown object, the reason why it is undecided.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
-/// Operations that have no order; what [`Refusal`] says of them.
+/// A set of operations without a linearization: the serialised core of a [`Refutation`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WindowProof {
-    /// Their places in [`History::operations`].
+    /// Indices into [`History::operations`].
     pub operations: Vec<usize>,
-    /// The values that count, as JSON text; `None` for all.
+    /// The values onto which the operations are projected, as JSON text, or `None` for all values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub values: Option<Vec<String>>,
-    /// What returned later need not have happened by then, in nanoseconds.
+    /// End time of the window. Operations that return later are optional.
     pub certain_ns: u64,
 }
 
 impl ModelProof {
-    /// The proof of what was found out.
+    /// Builds the proof of one object's `result`.
     pub fn of(history: &History, choice: ModelChoice, result: &ModelResult) -> ModelProof {
         let mut proof = ModelProof {
             object: result.name.clone(),
@@ -61,7 +61,7 @@ impl ModelProof {
         match &result.answer {
             Answer::Valid(order) => proof.order = Some(order.clone()),
             Answer::Invalid(refusal) => {
-                // A plain counter ignores what additions return, and so does its proof.
+                // A plain counter ignores the numbers that adds return, and so does its proof.
                 let is_plain = choice == ModelChoice::PlainCounter;
                 let choice = if is_plain { ModelChoice::Counter } else { choice };
                 proof.claim = Claim::of(history, choice, &result.places, refusal);
@@ -82,7 +82,8 @@ impl ModelProof {
         proof
     }
 
-    /// The operations that show an object to be invalid.
+    /// Returns the operations that the claim or window cites, or `None` unless exactly one is
+    /// present.
     pub(in crate::linearizability) fn operations(&self) -> Option<Vec<usize>> {
         match (&self.claim, &self.window) {
             (Some(claim), None) => Some(claim.operations()),
@@ -92,8 +93,8 @@ impl ModelProof {
     }
 }
 
-/// The window of a counter whose additions return numbers. It refutes both readings of them: the
-/// new values and the old ones.
+/// For a counter whose adds return numbers, extends the window to refute both conventions:
+/// returning the new value and returning the old one.
 fn of_both_readings(history: &History, result: &ModelResult, refusal: &Refusal) -> Refusal {
     let mut both = refusal.clone();
     if !Echoes::has_number(history, &result.places) {
@@ -113,10 +114,11 @@ fn of_both_readings(history: &History, result: &ModelResult, refusal: &Refusal) 
     both
 }
 
-/// Checks what is said to refute an object.
+/// Verifies the claim or window of an invalid object. Returns `Ok(Some(reason))` if the window is
+/// too large for brute force.
 ///
 /// # Errors
-/// If it does not hold. `Ok` with a reason if trying every order of a window would take too long.
+/// If the evidence does not hold.
 pub(in crate::linearizability) fn claims_and_windows<M: Model>(
     history: &History,
     model: &M,
@@ -162,7 +164,7 @@ pub(in crate::linearizability) fn claims_and_windows<M: Model>(
     };
     let has_numbers = choice == ModelChoice::Counter && Echoes::has_number(history, &places);
     let refuted = if has_numbers {
-        // Two numbers may contradict each other in any order.
+        // Two returned numbers may conflict regardless of the order.
         if invariants::contradiction(history, &places).is_some() {
             return Ok(None);
         }

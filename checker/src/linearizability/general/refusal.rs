@@ -1,5 +1,5 @@
-//! Why there is no order: how far one came, and the smallest part of the history that has none on
-//! its own.
+//! Explains why an object has no linearization: records the longest linearizable prefix, and
+//! shrinks the history to a minimal window that is not linearizable by itself.
 
 use std::collections::BTreeSet;
 
@@ -11,53 +11,53 @@ use crate::linearizability::budget::Meter;
 use crate::model::{Model, Value};
 use crate::sorting::LightSort as _;
 
-/// The proof that an object is not linearizable.
+/// Evidence that an object is not linearizable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
-    /// The longest order found: places in
-    /// [`History::operations`](crate::history::History::operations). Everything that returned
-    /// before `stuck` is in it.
+    /// The longest linearization found, as indices into
+    /// [`History::operations`](crate::history::History::operations). It contains every operation
+    /// that returned before `stuck`.
     pub prefix: Vec<usize>,
-    /// The first operation that no order could place before its return.
+    /// The first operation that cannot be linearized before it returns.
     pub stuck: usize,
-    /// When the violation was certain, in nanoseconds: `stuck` had returned. What returns later
-    /// need not have happened by then.
+    /// Return time of `stuck`, when the violation became certain. Operations that return later are
+    /// optional.
     pub certain_ns: u64,
-    /// The places of the operations that have no order on their own, in the order of their
-    /// invocations. None of them, and none of `values`, can be left out, unless that would have
-    /// taken too long to try: a tenth of what the refusal took, and half a second.
+    /// Indices of operations that have no linearization by themselves, in invocation order. They
+    /// and `values` are minimal, unless shrinking exceeded its budget: a tenth of the search's work
+    /// plus half a second.
     pub window: Vec<usize>,
-    /// The values that count within the window, sorted; `None` if the model's values cannot be told
-    /// apart. A read of a set keeps only these.
+    /// The sorted values onto which the window is projected, or `None` if the model has no
+    /// separable values. A set read keeps only these elements.
     pub values: Option<Vec<Value>>,
-    /// How the window was confirmed.
+    /// The independent check that confirmed the window.
     pub confirmed: Confirmed,
 }
 
-/// How sure it is that the window has no order.
+/// The way in which a window was confirmed to have no linearization.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Confirmed {
-    /// Every order of it was tried, with exact sets of operations.
+    /// Brute force tried every order, using exact sets of operations.
     ByForce,
-    /// A second search with other hashes agrees.
+    /// A second search with a different hash salt agreed.
     BySecondSearch,
-    /// By the algorithm alone: the budget ended, or the model needs no order.
+    /// Unconfirmed, because the budget ran out or the model needs no order.
     Not,
 }
 
-/// Most configurations for confirming by force.
+/// Maximum number of configurations for confirming a window by brute force.
 pub(super) const FORCE_CONFIGURATIONS_MAX: usize = 20_000;
 
-/// One attempt to leave something out may take this part of the work that is left.
+/// One shrinking attempt may use the remaining budget divided by this number.
 const TRIALS: u64 = 4;
 
-/// Salt of the searches that confirm: other numbers than the first search's.
+/// Hash salt of the confirming searches, different from that of the first search.
 const SALT: u64 = 2;
 
-/// Explains why `problem` has no order; `None` if a second search finds one in the part said to
-/// have none.
+/// Builds a shrunk refutation of `problem`. Returns `None` if a second search finds the window
+/// linearizable after all.
 ///
-/// `stuck` is the item that could not be placed, `start` a witness that is known already.
+/// `stuck` is the item that could not be linearized, and `start` an already known counterexample.
 pub(super) fn explain<M: Model>(
     model: &M,
     problem: &Problem<M::Op>,
@@ -93,19 +93,19 @@ pub(super) fn explain<M: Model>(
     })
 }
 
-/// What may be left out of a window.
+/// A part of a window that shrinking may remove.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Unit {
-    /// One operation that changes nothing.
+    /// One read-only operation.
     Observer(u32),
-    /// All operations on a value.
+    /// All operations on one value.
     Value(Value),
 }
 
 struct Window<'a, M: Model> {
     model: &'a M,
     whole: Problem<M::Op>,
-    /// The items of `whole` that are left.
+    /// The items of `prefix` that may appear in the window.
     items: BTreeSet<u32>,
     units: Vec<Unit>,
     has_values: bool,
@@ -172,9 +172,9 @@ impl<'a, M: Model> Window<'a, M> {
         refused(self.model, &self.problem(), meter)
     }
 
-    /// Keeps only the last 1, 2, 4, … operations that change nothing, as soon as they do not fit: a
-    /// long history is rarely needed. `None` if it is, or if values may be left out, which tells
-    /// more.
+    /// Keeps only the last 1, 2, 4, … read-only operations if they already conflict, since a long
+    /// history is rarely needed. Returns `None` if they do not, or if the window has values, whose
+    /// removal is more informative.
     fn narrow(&mut self, meter: &Meter<'_>) -> Option<bool> {
         let Window { whole, units, has_values, .. } = self;
         let returned_ns = |unit: &Unit| match unit {
@@ -198,8 +198,8 @@ impl<'a, M: Model> Window<'a, M> {
         None
     }
 
-    /// Leaves out units by halves, quarters and so on down to one by one, as long as what is left
-    /// has no order (Zeller's delta debugging).
+    /// Removes units by halves, quarters and so on down to single units, as long as the rest has no
+    /// linearization (Zeller's delta debugging).
     fn shrink(&mut self, meter: &Meter<'_>) {
         let mut size = self.units.len().div_ceil(2);
         while size > 0 {
@@ -215,7 +215,7 @@ impl<'a, M: Model> Window<'a, M> {
                     refused(self.model, &self.problem_of(&fewer), meter)
                 }) {
                     Some(true) => (self.units, shrunk) = (fewer, true),
-                    // What takes long may be needed or not.
+                    // If the attempt ran out of budget, the units may be needed, so keep them.
                     Some(false) | None => begin = end,
                 }
             }
@@ -227,9 +227,9 @@ impl<'a, M: Model> Window<'a, M> {
     }
 }
 
-/// Whether there is no order; `None` if the budget ended.
+/// Returns whether `problem` has no linearization, or `None` if the budget ran out.
 fn refused<M: Model>(model: &M, problem: &Problem<M::Op>, meter: &Meter<'_>) -> Option<bool> {
-    // Building the problem is work too.
+    // Charge for building the problem too.
     meter.take(problem.items.len() as u64);
     if meter.left() == 0 {
         return None;
@@ -241,7 +241,7 @@ fn refused<M: Model>(model: &M, problem: &Problem<M::Op>, meter: &Meter<'_>) -> 
     }
 }
 
-/// The required items in the order of their returns.
+/// Returns the required items, sorted by return time.
 pub(super) fn by_return<Op>(problem: &Problem<Op>) -> Vec<u32> {
     let required = (0..problem.items.len() as u32)
         .filter(|&item| problem.items[item as usize].returned_ns != NEVER);

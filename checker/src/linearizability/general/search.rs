@@ -1,23 +1,23 @@
-//! The general search: try what may come next, remember what was tried, take back what led nowhere.
+//! The general linearizability search: depth-first, with memoisation and backtracking.
 //!
-//! Wing and Gong 1993 with Lowe's memo (2017). A configuration is the set of placed operations and
-//! the state. The set is never stored: its hash is the sum, modulo 2^128, of one pseudo-random
-//! number per operation, so placing and taking back are one addition each, where Porcupine clones
-//! and rehashes n bits per entry. The state is an exact number ([`Space`]).
+//! This is Wing and Gong 1993 with Lowe's memoisation (2017). A configuration is the set of
+//! linearized operations plus the state. The set is never stored. Its hash is the sum, modulo
+//! 2^128, of one pseudo-random number per operation, so a step and its undo cost one addition each,
+//! where Porcupine clones and rehashes n bits per entry. The state is an exact id ([`StateSpace`]).
 //!
-//! **Collisions.** Two different configurations with one hash would let the search skip a part it
-//! has not seen: it could then say `invalid` wrongly, never `valid`, whose order is replayed. Among
-//! N configurations the chance is about N² / 2^129: 10^-21 for a thousand million. An `invalid` is
-//! moreover confirmed on its window by a second search with other numbers, and by brute force with
-//! exact sets where the window is small (`refusal`). The numbers are not secret, so this is no
-//! defence against a file made to collide.
+//! **Collisions.** A hash collision would make the search skip an unexplored configuration. It
+//! could then wrongly report `invalid`, but never `valid`, because orders are replayed. Among N
+//! configurations the probability is about N² / 2^129, or 10^-21 for a thousand million. Each
+//! `invalid` is also confirmed on its window by a second search with another salt, and by brute
+//! force if the window is small (`refutation`). The salts are not secret, so a crafted file could
+//! still cause collisions.
 //!
-//! Two rules keep it from branching where no choice is needed. An observer ([`Model::observes`])
-//! that is allowed comes at once: in any order that has it later, it may be moved here. (A write of
-//! the value that is there already may not: later it may be needed to bring it back.) Of equal
-//! operations only the first to return is tried ([`Pending`]). With them a mutex, and a counter
-//! whose additions are all equal, never branch: in each state one kind of operation can change it,
-//! so the search is one pass, and exact (this is the greedy rule of earliest deadline first).
+//! Two rules avoid needless branching. First, an allowed observer ([`Model::observes`]) is
+//! linearized at once, since any order that has it later can move it here. (A write of the current
+//! value cannot, as it may be needed later to restore that value.) Second, of equal operations only
+//! the first to return is tried ([`PendingEvents`]). A mutex, or a counter whose adds are all
+//! equal, therefore never branches: only one kind of operation can change each state, so the search
+//! is one exact pass (greedy, earliest deadline first).
 
 use std::collections::HashSet;
 use std::hash::{BuildHasherDefault, Hasher};
@@ -28,35 +28,35 @@ use super::space::{Space, table_bytes};
 use crate::linearizability::budget::{Ended, Meter};
 use crate::model::Model;
 
-/// What a search found.
+/// Result of the general search.
 #[derive(Debug)]
 pub(super) enum Outcome {
-    /// Items in an order that model and time allow.
+    /// Item indices in an order that respects the model and real time.
     Order(Vec<u32>),
-    /// There is none.
+    /// No linearization exists.
     Stuck(Progress),
-    /// The budget ended first.
+    /// The search was cut off before reaching a verdict.
     Ended(Ended, Progress),
 }
 
-/// How far a search came.
+/// The furthest point in the history that a search has linearized.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    /// The longest order found: everything that returned before `first` is in it.
+    /// The longest linearization found. It contains every item that returned before `next_due`.
     pub(super) order: Vec<u32>,
-    /// The first operation that no order could place in time, or that was not placed yet when the
-    /// budget ended.
+    /// The first item that could not be linearized before its return, or that was next due when the
+    /// search was cut off.
     pub(super) first: Option<u32>,
 }
 
 struct Frame {
     item: u32,
     state_before: u32,
-    /// The next candidate to try in its stead; `None` if nothing else need be tried.
+    /// Index of the next candidate to try instead of `item`, or `None` if no alternative is needed.
     next: Option<u32>,
 }
 
-/// Searches for an order. `salt` chooses the numbers of the hash.
+/// Searches for a linearization of `problem`. `salt` seeds the configuration hash.
 pub(super) fn search<M: Model>(
     model: &M,
     problem: &Problem<M::Op>,
@@ -93,9 +93,9 @@ struct Search<'a, M: Model> {
     frames: Vec<Frame>,
     candidates: Vec<u32>,
     best: Progress,
-    /// Where the return of `best.first` stands.
+    /// Event position of the return of `best.next_due`.
     best_place: u32,
-    /// How many frames still are as they were when `best` was written.
+    /// Number of leading frames that are unchanged since `best` was recorded.
     shared: usize,
 }
 
@@ -127,8 +127,8 @@ impl<M: Model> Search<'_, M> {
         }
     }
 
-    /// The next candidate worth trying, from `from` on, the state after it, and whether others
-    /// remain.
+    /// Returns the next candidate worth trying from index `from`, the resulting state, and where to
+    /// resume after backtracking.
     fn choose(&mut self, from: u32) -> Option<(u32, u32, Option<u32>)> {
         if from == 0 {
             for place in 0..self.candidates.len() {
@@ -142,7 +142,7 @@ impl<M: Model> Search<'_, M> {
         }
         for place in from as usize..self.candidates.len() {
             let item = self.candidates[place];
-            // What changes nothing and need not happen is never needed.
+            // An optional operation that does not change the state is never needed.
             let Some(after) = self.step(item) else { continue };
             if after == self.state && !self.problem.items[item as usize].is_required() {
                 continue;
@@ -171,7 +171,7 @@ impl<M: Model> Search<'_, M> {
         self.state = after;
     }
 
-    /// Undoes placed operations until one has an alternative; `None` if none has.
+    /// Undoes steps until one has an untried alternative, and returns that candidate's index.
     fn take_back(&mut self) -> Option<u32> {
         while let Some(frame) = self.frames.pop() {
             self.shared = self.shared.min(self.frames.len());
@@ -185,7 +185,7 @@ impl<M: Model> Search<'_, M> {
         None
     }
 
-    /// Remembers the order that let most time pass.
+    /// Saves the current path if it reaches further in time than the best one so far.
     fn note(&mut self, first: Option<u32>) {
         let place = first.map_or(u32::MAX, |first| self.pending.return_place(first));
         if place > self.best_place {
@@ -198,7 +198,7 @@ impl<M: Model> Search<'_, M> {
     }
 
     fn bytes(&self) -> u64 {
-        // What the candidates may add before the next look.
+        // Allow for the entries that the candidates may add before the next memory check.
         let more = self.candidates.len() + 1;
         let seen = table_bytes::<u128>(self.seen.len() + more, self.seen.capacity());
         let frames = self.frames.capacity() * size_of::<Frame>();
@@ -208,11 +208,11 @@ impl<M: Model> Search<'_, M> {
     }
 }
 
-/// Keeps the numbers of states apart from those of operations.
+/// Salt that separates the hashes of states from those of operations.
 const STATES: u64 = 0x5a7e_5a7e_0000_0001;
 
-/// The pseudo-random number of an operation or a state: two outputs of SplitMix64 (Steele, Lea and
-/// Flood 2014).
+/// Returns the 128-bit pseudo-random hash of an operation or state id: two outputs of SplitMix64
+/// (Steele, Lea and Flood 2014).
 pub(super) fn number(salt: u64, of: u64) -> u128 {
     let seed = mix(salt) ^ mix(of.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
     u128::from(mix(seed)) << 64 | u128::from(mix(seed ^ 0xd1b5_4a32_d192_ed03))
@@ -224,7 +224,7 @@ fn mix(mut x: u64) -> u64 {
     x ^ x >> 31
 }
 
-/// A configuration's hash is its own hash.
+/// A pass-through hasher for keys that are already hashes.
 #[derive(Default)]
 struct Already(u64);
 

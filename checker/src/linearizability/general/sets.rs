@@ -1,6 +1,6 @@
-//! Sets. One that is only added to and read whole is judged by its [chain](super::chain) of
-//! answers, straight from the history: its operations in the model's words would take many times
-//! the memory of the file.
+//! Checks sets. A grow-only set that is read in full is checked by its [chain](super::chain) of
+//! read results, directly on the history, because converting it to model operations would take many
+//! times the file's size in memory.
 
 use super::chain::Chain;
 use super::parts::{self, Part};
@@ -14,7 +14,7 @@ use crate::linearizability::budget::Meter;
 use crate::linearizability::shared::judged;
 use crate::model::{Set, SetOp};
 
-/// Judges every object, in the order of their first operations.
+/// Checks every set object, in the order of their first operations.
 pub(super) fn check(history: &History, options: &Options<'_>) -> Vec<ModelResult> {
     let by_key = ByKey::of(history);
     if !has_only_whole_sets(history, &by_key) {
@@ -49,8 +49,8 @@ pub(super) fn check(history: &History, options: &Options<'_>) -> Vec<ModelResult
     judged(&keys, options, |key| by_key.places(*key).len() as u64, judge, ended)
 }
 
-/// Whether each key is a set that is added to and read whole. Elements that are never seen together
-/// are objects of their own.
+/// Returns whether every key is a grow-only set with at least one full read. Otherwise its elements
+/// may be separate objects.
 fn has_only_whole_sets(history: &History, by_key: &ByKey) -> bool {
     let is_read = |place: &u32| {
         let operation = &history.operations[*place as usize];
@@ -87,7 +87,7 @@ fn result(
     result
 }
 
-/// The answer that the chain gives, if the set has one and it is proved.
+/// Returns the chain algorithm's verdict, if the algorithm applies and its result is verified.
 fn by_chain(
     history: &History,
     key: Option<KeyId>,
@@ -102,7 +102,7 @@ fn by_chain(
         }
         Err(cut) => cut,
     };
-    // A few operations, with only the elements that matter.
+    // Shrink using only the cited operations and elements.
     let part = parts::of_key(history, &Set, key, &cut.places);
     let problem = Problem::of(&part.items);
     let stuck = problem.items.iter().position(|item| item.place == cut.stuck)? as u32;

@@ -1,4 +1,4 @@
-//! The states a search met, each stored once, and the steps between them.
+//! Interns the model states that a search reaches, and memoises the transitions between them.
 
 use std::rc::Rc;
 
@@ -6,12 +6,11 @@ use rustc_hash::FxHashMap;
 
 use crate::model::Model;
 
-/// No state: the operation is not allowed.
+/// Transition result for an operation that the model rejects.
 const NOT_ALLOWED: u32 = u32::MAX;
 
-/// States by number. A state met again is the same number, so configurations are compared by number
-/// and never by content, and a step made before is looked up: the memo table of Knossos
-/// (`model/memo.clj`) without its limit of 1,024 states.
+/// Interned model states and memoised transitions. Configurations compare state ids, never
+/// contents. This is Knossos's memo table (`model/memo.clj`) without its limit of 1,024 states.
 pub(super) struct Space<'a, M: Model> {
     model: &'a M,
     ops: &'a [M::Op],
@@ -20,7 +19,7 @@ pub(super) struct Space<'a, M: Model> {
     numbers: FxHashMap<Rc<M::State>, u32>,
     steps: FxHashMap<(u32, u32), u32>,
     state_bytes: usize,
-    /// Bytes of states that were made since this was last asked.
+    /// Bytes of states built since the last `take_comparisons`.
     made: usize,
 }
 
@@ -39,10 +38,10 @@ impl<'a, M: Model> Space<'a, M> {
         space
     }
 
-    /// The number of the initial state.
+    /// Id of the initial state.
     pub(super) const INITIAL: u32 = 0;
 
-    /// The state after an operation of a class, if it is allowed.
+    /// Returns the state after an operation of `class`, or `None` if the model rejects it.
     pub(super) fn step(&mut self, state: u32, class: u32) -> Option<u32> {
         if let Some(&after) = self.steps.get(&(state, class)) {
             return (after != NOT_ALLOWED).then_some(after);
@@ -59,8 +58,7 @@ impl<'a, M: Model> Space<'a, M> {
         if let Some(&number) = self.numbers.get(&state) {
             return number;
         }
-        // Memory for 2^32 states is refused by every budget below 100 GB; past it, numbers would be
-        // wrong.
+        // Any budget below 100 GB runs out before 2^32 states, beyond which ids would overflow.
         let number = u32::try_from(self.states.len()).ok().filter(|&number| number != NOT_ALLOWED);
         let number = number.expect("a search has fewer than 2^32 - 1 states");
         let state = Rc::new(state);
@@ -70,13 +68,13 @@ impl<'a, M: Model> Space<'a, M> {
         number
     }
 
-    /// How much work the new states were, in comparisons of configurations: to make a large one,
-    /// and to look for it, takes longer.
+    /// Returns and resets the cost of the states built, in comparisons. Large states take longer to
+    /// build and look up.
     pub(super) fn take_comparisons(&mut self) -> u64 {
         std::mem::take(&mut self.made) as u64 / BYTES_PER_COMPARISON
     }
 
-    /// Roughly how much memory it takes, and will take with so many more entries of each kind.
+    /// Estimates the memory use in bytes after adding `more` entries to each table.
     pub(super) fn bytes(&self, more: usize) -> u64 {
         let numbers =
             table_bytes::<(Rc<M::State>, u32)>(self.numbers.len() + more, self.numbers.capacity());
@@ -88,21 +86,20 @@ impl<'a, M: Model> Space<'a, M> {
     }
 }
 
-/// Bytes of a state that are made in the time of one comparison.
+/// Bytes of state that can be built in the time of one comparison.
 const BYTES_PER_COMPARISON: u64 = 16;
 
-/// Beside a state: the two counts of its [`Rc`], and what the allocator takes for itself.
+/// Extra bytes per state: the two [`Rc`] counters and the allocator's overhead.
 const STATE_OVERHEAD: usize = 32;
 
-/// Bytes of a hash table with room for `capacity` entries that is to hold `len`. Seven of eight
-/// buckets may be filled, and each has a byte of its own.
+/// Returns the peak bytes of a hash table of `capacity` that must hold `len` entries. Its load
+/// factor is 7/8, and each bucket has one control byte.
 pub(super) fn table_bytes<T>(len: usize, capacity: usize) -> usize {
     grown(len, capacity) * 8 / 7 * (size_of::<T>() + 1)
 }
 
-/// For how many entries there is room while `len` of them are put into a table or vector with room
-/// for `capacity`: it grows by doubling, and holds the old ones meanwhile. So what it takes next is
-/// counted before it is taken.
+/// Returns the peak capacity of a table or vector that must hold `len` entries. It grows by
+/// doubling while keeping the old allocation, so growth is counted before it happens.
 fn grown(len: usize, capacity: usize) -> usize {
     if len > capacity { 3 * capacity } else { capacity }
 }
@@ -122,7 +119,7 @@ mod tests {
             set.insert(entry);
             let taken = table_bytes::<u64>(0, before)
                 + if set.capacity() > before { table_bytes::<u64>(0, set.capacity()) } else { 0 };
-            // The first table is made of nothing, and small.
+            // The first allocation grows from zero capacity, and is small.
             assert!(will_be * 9 / 8 + 256 >= taken, "{taken} bytes of {will_be} at {entry}");
         }
     }

@@ -1,6 +1,6 @@
-//! The objects of `kv`: each key alone unless transactions join some. Keys with the operations of
-//! registers are judged as such, those that are appended to by their texts, and what those do not
-//! decide by the search.
+//! Checks the objects of the `kv` model: single keys, or several joined by transactions. Plain
+//! register keys use the register algorithms, keys with appends use the `texts` algorithm, and the
+//! rest use the general search.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -20,21 +20,20 @@ use crate::linearizability::shared::judged;
 use crate::linearizability::{Budget, ObjectResult, Options, check_key, objects};
 use crate::model::{Kv, KvOp};
 
-/// An object. Where keys are all that tells objects apart, its operations are not yet read in the
-/// model's words: those of all objects at once may take more memory than the history.
+/// One key, or a part of joined keys. A single key's operations are not yet converted to model
+/// operations, which for all objects at once could take more memory than the history.
 enum Object {
     Key(Option<KeyId>, Vec<u32>),
     Part(Part<KvOp>),
 }
 
-/// Judges every object, whatever its operations.
+/// Checks every object under the `kv` model, without the register algorithms.
 pub(super) fn check(history: &History, options: &Options<'_>) -> Vec<ModelResult> {
     let judge = |object: &Object, options: &Options<'_>| object.judged(history, options);
     judged(&Object::all(history), options, Object::weight, judge, super::ended)
 }
 
-/// Judges every object; keys that no transaction touches and to which nothing is appended are
-/// registers, which have algorithms of their own.
+/// Checks every `kv` object. Keys without transactions or appends use the register algorithms.
 pub(in crate::linearizability) fn check_kv(
     history: &History,
     options: &Options<'_>,
@@ -44,8 +43,8 @@ pub(in crate::linearizability) fn check_kv(
             places.iter().map(|&place| history.function(&history.operations[place as usize]));
         names.all(|f| f != "txn" && f != "append")
     };
-    // Without a key there may be transactions beside them, of other keys. A transaction's line may
-    // carry a key, too: then the operations of that key are not those of the object.
+    // Keyless operations may be mixed with transactions on other keys. A transaction's line may
+    // also carry a key, whose operations then differ from those of the object.
     let transactions =
         history.operations.iter().filter(|operation| history.function(operation) == "txn");
     let of_transactions: BTreeSet<KeyId> =
@@ -70,10 +69,10 @@ pub(in crate::linearizability) fn check_kv(
 }
 
 impl Object {
-    /// All objects of a history, in the order of their first operations.
+    /// Splits a history into its objects, in the order of their first operations.
     fn all(history: &History) -> Vec<Object> {
-        // Without a key an operation may act on any object, and what the model does not know must
-        // be found first.
+        // A keyless operation may act on any object, and unsupported operations must be found
+        // first.
         let is_simple = |operation: &Operation| {
             let has_pair = || history.values.pair(operation.argument).is_some();
             operation.key.is_some() && (operation.f != Function::Cas || has_pair())
@@ -104,7 +103,7 @@ impl Object {
         }
     }
 
-    /// Whether it is known to have an operation that the model does not know.
+    /// Returns whether the object is known to contain an operation that the model does not support.
     fn has_foreign(&self) -> bool {
         matches!(self, Object::Part(part) if part.foreign.is_some())
     }
@@ -134,7 +133,7 @@ impl Object {
         }
         match self {
             Object::Key(key, places) => {
-                // What does not fit is not read, so that nothing is taken beyond the budget.
+                // Skip the conversion if it would exceed the memory budget.
                 let kept = read_bytes(history, places);
                 let places = if kept > options.budget.bytes { &[][..] } else { places };
                 let part = parts::of_key(history, &Kv, *key, places);
@@ -148,10 +147,10 @@ impl Object {
     }
 }
 
-/// An operation in the model's words, twice: as it was read and for the search.
+/// Bytes per model operation, which is stored twice: as parsed and in the search problem.
 const OPERATION_BYTES: u64 = 400;
 
-/// Roughly how much memory the operations at `places` take in the model's words.
+/// Estimates the memory needed to convert the operations at `indices` to model operations.
 fn read_bytes(history: &History, places: &[u32]) -> u64 {
     let text = |value: ValueId| match history.value(value) {
         Cow::Borrowed(json) => json.len() as u64,
@@ -165,7 +164,7 @@ fn read_bytes(history: &History, places: &[u32]) -> u64 {
         .sum()
 }
 
-/// The answer that the texts of a key give, if they do and it is proved.
+/// Returns the verdict of the `texts` algorithm on a key, if it reaches one and that is verified.
 fn by_texts(history: &History, places: &[u32]) -> Option<Answer> {
     match texts::told(history, places) {
         Told::Nothing => None,
@@ -179,7 +178,7 @@ fn by_texts(history: &History, places: &[u32]) -> Option<Answer> {
     }
 }
 
-/// The refusal, if the operations of the window refute the key, and have no order by themselves.
+/// Returns a refutation if `window` both refutes the key and has no linearization by itself.
 fn refused(history: &History, places: &[u32], window: Window) -> Option<Refusal> {
     let Window { places: named, stuck, certain_ns } = window;
     if !verify::texts::refutes(history, places, &named) {

@@ -1,15 +1,15 @@
-//! Counters that only grow, with additions of any sizes: from each sum that was read to the next.
+//! Checks increment-only counters with arbitrary amounts, by a beam search from each sum that was
+//! read to the next.
 //!
-//! Nothing is ever taken away, so the reads stand in the order of what they saw, and between two of
-//! them the additions make up the difference exactly. A way through a history is, for each sum, the
-//! set of the additions that it consists of. Whatever returned before the latest invocation of that
-//! set is in it, so only the few that are open at that moment can be chosen, and their amounts must
-//! fit.
+//! The counter never decreases, so reads are ordered by their values, and the adds between two
+//! reads make up the difference exactly. A path through the history assigns each sum the set of
+//! adds that it contains. Every add that returned before the set's latest invocation is in it, so
+//! only the few adds pending at that time are a choice, and their amounts must fit.
 //!
-//! Of each sum's sets a few are kept, those first whose remaining additions have the most time left.
-//! If none leads on, more are kept from some sums before on. An answer is exact both ways: an order
-//! is replayed, and a history is refuted only where every set of an earlier sum, reachable or not,
-//! was followed to its end. What would take too long is left to the search.
+//! A few sets are kept per sum, preferring those whose unused adds have the most time left. At a
+//! dead end the search backs up a few sums and widens the beam. Both results are exact: an order is
+//! replayed, and a history is refuted only after every set of an earlier sum, reachable or not, was
+//! explored. Expensive cases are left to the general search.
 
 use std::collections::BTreeSet;
 
@@ -24,17 +24,17 @@ mod step;
 
 use self::step::{Near, Step};
 
-/// How many sets of a sum are kept at first, and at most.
+/// Initial and maximum beam width: the number of add sets kept per sum.
 const WIDTH_MIN: usize = 4;
 const WIDTH_MAX: usize = 1 << 14;
 
-/// How much wider, and from how many times as many sums before, it is tried again.
+/// Factor by which each retry widens the beam and backs up further.
 const WIDER: usize = 4;
 
-/// Combinations of amounts that are tried for one set, for each that may be kept.
+/// Combinations of amounts tried when extending one set, per unit of beam width.
 const TRIES: usize = 64;
 
-/// How much work it may take, in configurations: the search may be faster where this is slow.
+/// Fixed part of the work limit, in configurations. The general search may be faster on slow cases.
 const WORK_MIN: u64 = 100_000;
 const WORK_PER_ITEM: u64 = 64;
 
@@ -43,63 +43,65 @@ struct Add {
     amount: i128,
     invoked_ns: i64,
     returned_ns: i64,
-    /// The last return up to this one, of those that must happen.
+    /// The latest return among the required adds up to and including this one.
     latest_ns: i64,
 }
 
-/// Reads that saw the same.
+/// A counter value and the reads that returned it.
 struct Sum {
     seen: i128,
     reads: Vec<u32>,
-    /// The latest invocation among them.
+    /// The latest invocation among `reads`.
     invoked_ns: i64,
-    /// The first return among them.
+    /// The earliest return among `reads`.
     returned_ns: i64,
-    /// The first return among them and all that saw more, and whose it is.
+    /// The earliest return among the reads of this or any larger sum. `deadline_sum` is that sum's
+    /// index.
     until_ns: i64,
     until: usize,
 }
 
-/// The additions that a sum may consist of.
+/// One candidate set of adds that makes up an observed sum.
 struct Set {
-    /// What it adds up to.
+    /// Total of the adds in the set.
     amount: i128,
-    /// The latest invocation in it and among the reads so far. All that returned before it is in
-    /// the set.
+    /// The latest invocation in the set or among the reads so far. Every add that returned earlier
+    /// is in the set.
     now_ns: i64,
-    /// What else is in it, in the order of the additions.
+    /// The other members, which had not returned by `now_ns`, sorted by index.
     open: Vec<u32>,
-    /// The set of the sum before that it grew from.
+    /// Index of the previous sum's set that this one extends.
     from: u32,
-    /// What it has more than that one.
+    /// The adds that this set has beyond its parent.
     added: Vec<u32>,
-    /// How much time is wasted on what could have waited.
+    /// Heuristic cost of using adds that could have waited: amount times remaining time, summed.
     waste: i128,
 }
 
-/// The sets of one sum.
+/// The candidate add sets kept for one sum.
 struct Sets {
     sets: Vec<Set>,
-    /// Whether there are no others.
+    /// Whether `sets` holds every possible set, with none pruned.
     are_all: bool,
 }
 
 pub(super) struct Sums<'a> {
     problem: &'a Problem<CounterOp>,
-    /// In the order of their invocations, as all items are.
+    /// The positive adds, in invocation order.
     adds: Vec<Add>,
-    /// Those that need not happen.
+    /// Indices into `adds` of the indeterminate ones.
     optional: Vec<u32>,
-    /// Each return with what had returned by then.
+    /// Return times of the required adds, each with the total returned by then.
     returned: Vec<(i64, i128)>,
-    /// Those that change nothing.
+    /// Items of the required adds of zero.
     idle: Vec<u32>,
     sums: Vec<Sum>,
-    /// The last moment that matters.
+    /// The last finite return time in the problem.
     end_ns: i64,
 }
 
-/// An order or a refutation; [`Fast::Open`] if neither is found soon, or if something was taken away.
+/// Returns a linearization or a refutation, or [`FastResult::Unknown`] if the work limit is reached
+/// or an add is negative.
 pub(super) fn decide(problem: &Problem<CounterOp>, meter: &Meter<'_>) -> Fast {
     if problem.ops.iter().any(|op| matches!(*op, CounterOp::Add(amount) if amount < 0)) {
         return Fast::Open;
@@ -148,7 +150,7 @@ impl<'a> Sums<'a> {
     fn decide(&self, meter: &Meter<'_>) -> Result<Fast, Ended> {
         let mut way = vec![Sets::beginning(i64::MIN, 0)];
         let mut near = Near::since(self, i64::MIN);
-        // The furthest sum that none was found for, and how often it was tried.
+        // The furthest sum for which no set was found, and the number of attempts at it.
         let (mut obstacle, mut tries) = (0, 0);
         let mut held = 0;
         while way.len() <= self.sums.len() {
@@ -179,7 +181,8 @@ impl<'a> Sums<'a> {
         Ok(Fast::Order(self.order(&way)))
     }
 
-    /// The last sum from `first` on of which no set at all leads to the one at `last`.
+    /// Returns a sum from `first` on, searching backwards from `last`, none of whose possible sets
+    /// leads to `last`.
     fn refuted_from(
         &self,
         first: usize,
@@ -200,7 +203,7 @@ impl<'a> Sums<'a> {
         }
     }
 
-    /// Whether no set at all of the sum at `first` leads to the one at `last`.
+    /// Returns whether provably no set of the sum at `first` leads to the sum at `last`.
     fn is_refuted(
         &self,
         first: usize,
@@ -208,7 +211,7 @@ impl<'a> Sums<'a> {
         width: usize,
         meter: &Meter<'_>,
     ) -> Result<bool, Ended> {
-        // What had returned by this moment is in the first sum, and anything else may be.
+        // Adds that returned before this time are in the first sum; any other add may be.
         let since_ns = self.sums[first].invoked_ns.min(self.sums[first].until_ns);
         let returned = self.returned.partition_point(|&(at_ns, _)| at_ns < since_ns);
         let amount = returned.checked_sub(1).map_or(0, |last| self.returned[last].1);
@@ -223,7 +226,7 @@ impl<'a> Sums<'a> {
         Ok(sets.are_all && sets.sets.is_empty())
     }
 
-    /// The sets of the sum at `place` that grow from those of an earlier one.
+    /// Extends the sets in `before` to the sets of the sum at `index`.
     fn next(
         &self,
         place: usize,
@@ -250,7 +253,8 @@ impl<'a> Sums<'a> {
         Ok(found)
     }
 
-    /// The reads of these sums, and all additions that have to do with them.
+    /// Builds a refutation from the reads of sums `first` to `last` and every add that could affect
+    /// them.
     fn refuted(&self, first: usize, last: usize) -> Fast {
         let sums: BTreeSet<usize> =
             (first..=last).flat_map(|place| [place, self.sums[place].until]).collect();
@@ -259,14 +263,14 @@ impl<'a> Sums<'a> {
         let returned_ns = |&read: &u32| self.problem.items[read as usize].returned_ns;
         let until_ns = reads.iter().map(returned_ns).max().unwrap_or_default();
         let begun = self.problem.items.partition_point(|item| item.invoked_ns <= until_ns) as u32;
-        // Those that change nothing are there too: who verifies it need not know that.
+        // Include adds of zero, so that the verifier need not know that they have no effect.
         let adds = (0..begun).filter(|&item| matches!(self.problem.op(item), CounterOp::Add(_)));
         let mut items: Vec<u32> = adds.chain(reads).collect();
         items.sort_unstable();
         Fast::Refuted { items, values: Vec::new() }
     }
 
-    /// The operations in the order in which the sums and their sets have them.
+    /// Builds the linearization from the chain of sets in `path`.
     fn order(&self, way: &[Sets]) -> Vec<u32> {
         let mut set = 0;
         let mut steps: Vec<&[u32]> = Vec::with_capacity(way.len());
@@ -294,7 +298,7 @@ impl<'a> Sums<'a> {
     }
 }
 
-/// What had returned by each moment.
+/// Returns the return times of the required adds, each with the running total.
 fn running(adds: &[Add]) -> Vec<(i64, i128)> {
     let required = adds.iter().filter(|add| add.returned_ns != NEVER);
     let mut returned: Vec<(i64, i128)> =
@@ -308,7 +312,7 @@ fn running(adds: &[Add]) -> Vec<(i64, i128)> {
     returned
 }
 
-/// The sums that were read, the smallest first.
+/// Groups `reads` by their value, smallest first.
 fn seen(problem: &Problem<CounterOp>, mut reads: Vec<(i128, u32)>) -> Vec<Sum> {
     reads.sort_unstable();
     let mut sums: Vec<Sum> = Vec::new();
@@ -345,18 +349,18 @@ fn widened(tries: u32) -> usize {
     WIDTH_MIN * WIDER.saturating_pow(tries)
 }
 
-/// An order that grows.
+/// A counter linearization under construction.
 struct Order<'a> {
     sums: &'a Sums<'a>,
     order: Vec<u32>,
-    /// The latest invocation in it.
+    /// The latest invocation among the items in `order`.
     now_ns: i64,
-    /// How many of the additions that change nothing are in it.
+    /// Number of zero adds already in `order`.
     idle: usize,
 }
 
 impl Order<'_> {
-    /// What changes nothing stands before the first that was invoked later.
+    /// Appends `item`, preceded by the zero adds that have been invoked by then.
     fn place(&mut self, item: u32) {
         let invoked_ns = |item: u32| self.sums.problem.items[item as usize].invoked_ns;
         self.now_ns = self.now_ns.max(invoked_ns(item));
@@ -369,7 +373,7 @@ impl Order<'_> {
 }
 
 impl Sets {
-    /// The one set of all that had returned before a moment.
+    /// Returns a beam with a single set: all adds that returned before `now_ns`.
     fn beginning(now_ns: i64, amount: i128) -> Sets {
         let (open, added) = (Vec::new(), Vec::new());
         Sets { sets: vec![Set { amount, now_ns, open, from: 0, added, waste: 0 }], are_all: true }
@@ -380,12 +384,12 @@ impl Sets {
         self.sets.len() * size_of::<Set>() + lists.sum::<usize>()
     }
 
-    /// What returned before this moment is in all of them.
+    /// Returns a time such that every add that returned earlier is in all the sets.
     fn since_ns(&self) -> i64 {
         self.sets.iter().map(|set| set.now_ns).min().unwrap_or(i64::MIN)
     }
 
-    /// Keeps so many different ones.
+    /// Removes duplicates and keeps the best `width` sets.
     fn keep(&mut self, width: usize) {
         self.sets.sort_unstable_by(|one, other| {
             let order = |set: &Set| (set.waste, set.open.len(), set.now_ns);

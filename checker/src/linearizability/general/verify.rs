@@ -1,5 +1,5 @@
-//! The verifier: replays an order for any model, and tries every order of a small window. It shares
-//! nothing with the search but what an operation means to the model and when it was.
+//! Verifies results for any model: replays a linearization, or tries every order of a small window.
+//! It shares with the search only the model's semantics and the operations' intervals.
 
 pub(super) mod claims;
 mod sets;
@@ -17,27 +17,28 @@ use crate::history::History;
 use crate::history::interval::{NEVER, interval};
 use crate::model::{Call, Kv, KvInPlace, Model, Set, Value};
 
-/// Why a proof does not hold.
+/// The reason why a proof under a general model was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Rejection(&'static str);
 
-/// A window is too large to try every order of it.
+/// The error for a window that is too large for brute force.
 pub(super) const TOO_LARGE: Rejection =
     Rejection("the proof's counterexample has too many operations to verify by trying every order");
 
-/// Configurations that trying every order of a window may take: seconds.
+/// Maximum configurations for checking a window by brute force, which takes seconds.
 pub(super) const WINDOW_MAX: usize = 1_000_000;
 
 fn require(holds: bool, otherwise: &'static str) -> Result<(), Rejection> {
     if holds { Ok(()) } else { Err(Rejection(otherwise)) }
 }
 
-/// Replays `order` as a linearization of the object whose operations are at `places`, in one pass.
+/// Replays `order`, in one pass, as a linearization of the object whose operations are at
+/// `indices`.
 ///
 /// # Errors
-/// If the order leaves out or repeats an operation, contradicts time, or the model does not allow a
-/// step.
+/// If the order omits or repeats an operation, violates real time, or has a step that the model
+/// rejects.
 pub fn valid<M: Model>(
     history: &History,
     model: &M,
@@ -45,7 +46,7 @@ pub fn valid<M: Model>(
     order: &[usize],
 ) -> Result<(), Rejection> {
     if is_kv::<M>() {
-        // A text of a million pieces would be copied a million times.
+        // Update in place, or a text of a million appends would be copied a million times.
         return replayed(history, &KvInPlace, places, order);
     }
     if type_name::<M>() == type_name::<Set>() {
@@ -63,7 +64,7 @@ fn replayed<M: Model>(
     let mut own = places.to_vec();
     own.sort_unstable();
     let mut is_left = vec![true; own.len()];
-    // One at a time: together they would be the whole history once more.
+    // Convert one operation at a time, to avoid a second copy of the whole history.
     let read = |place: usize| {
         let operation = history.operations.get(place);
         let operation =
@@ -104,12 +105,12 @@ fn replayed<M: Model>(
     Ok(())
 }
 
-/// Tries every order of a refusal's window. Of a [`Kv`] a window may leave out what its texts show
-/// to change nothing.
+/// Checks by brute force that the window of `refutation` has no linearization. For [`Kv`], the
+/// window may omit operations that its texts prove irrelevant.
 ///
 /// # Errors
-/// If one is a linearization, if the window names operations that are not the object's, or if it is
-/// too large to try in `configurations`.
+/// If the window is linearizable, cites another object's operations, or needs more than
+/// `configurations`.
 pub fn invalid<M: Model>(
     history: &History,
     model: &M,
@@ -141,7 +142,7 @@ pub fn invalid<M: Model>(
             u64::try_from(returned_ns).is_ok_and(|returned_ns| returned_ns <= refusal.certain_ns);
         items.push((op, invoked_ns, if by_then { returned_ns } else { NEVER }));
     }
-    // Only observers and whole values may be missing.
+    // The window may omit only observers and all operations on a value.
     for place in own.iter().filter(|place| !distinct.contains(place)) {
         let operation = history
             .operations
@@ -169,7 +170,8 @@ pub fn invalid<M: Model>(
     }
 }
 
-/// Models need not be `'static`, so their types have names and no ids here.
+/// Returns whether `M` is a `kv` model. Models need not be `'static`, so this compares type names,
+/// not `TypeId`s.
 fn is_kv<M: Model>() -> bool {
     [type_name::<Kv>(), type_name::<KvInPlace>()].contains(&type_name::<M>())
 }
@@ -186,8 +188,8 @@ pub(super) fn has_order<M: Model>(
     try_all(model, &items, configurations)
 }
 
-/// Whether some order is a linearization; `None` if that takes too long. Sets are exact bit sets,
-/// so at most 64 operations.
+/// Returns whether any order of `items` is a linearization, or `None` beyond `configurations` or 64
+/// operations, the size of the exact bitset.
 fn try_all<M: Model>(
     model: &M,
     items: &[(M::Op, i64, i64)],
@@ -213,7 +215,7 @@ fn try_all<M: Model>(
         for (place, (op, invoked_ns, returned_ns)) in left() {
             if *invoked_ns <= first_return_ns
                 && let Some(after) = model.step(&state, op)
-                // What need not happen and changes nothing may as well not happen.
+                // An optional operation that does not change the state can be skipped.
                 && (*returned_ns != NEVER || after != *state)
             {
                 open.push((done | 1 << place, Rc::new(after)));

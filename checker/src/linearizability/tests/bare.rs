@@ -1,5 +1,5 @@
-//! Failed compare-and-sets that do not say what they saw: wherever zones have no place for one,
-//! another order has, or nothing has.
+//! Tests failed compare-and-sets that do not report the value they observed. If the zone order
+//! cannot fit such a failure, the checker must find another order or prove that none exists.
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -16,7 +16,7 @@ use crate::linearizability::frontier::{Found, Item, Register, search};
 use crate::linearizability::{KeyResult, check, linearization, verify};
 use crate::verdict::Verdict;
 
-/// The verdict of the only key, after its proof was replayed.
+/// Checks the only key, replays its proof and returns the result.
 #[track_caller]
 fn proved(history: &History) -> KeyResult {
     let result = check(history).remove(0);
@@ -32,7 +32,8 @@ fn proved(history: &History) -> KeyResult {
     result
 }
 
-/// Some compare-and-sets are made to fail, and some that failed expect something else.
+/// Turns about a third of the completed compare-and-sets into failures, some with another expected
+/// value.
 fn misjudged(chance: &mut ChaCha8Rng, mut history: History) -> History {
     let count = history.operations.len();
     for place in 0..count {
@@ -86,7 +87,7 @@ fn agrees_with_brute_force_on_many_bare_failures() {
     );
 }
 
-/// Of the histories above; a few million take minutes.
+/// Number of histories in the brute-force comparison. A few million take minutes.
 const ROUNDS: usize = 60_000;
 
 #[test]
@@ -116,8 +117,8 @@ fn agrees_with_the_search_of_everything_on_larger_histories() {
     assert!(valid > rounds(100) && invalid > rounds(100), "{valid} valid, {invalid} invalid");
 }
 
-/// A client that writes and reads, and another one that overlaps it; in the middle both pause, and
-/// what is given happens.
+/// Builds a history of two overlapping clients that both pause half-way, and adds the operations in
+/// `middle`.
 fn with_pause(middle: &str) -> History {
     let mut notation = String::new();
     for step in 0..600 {
@@ -136,7 +137,7 @@ fn with_pause(middle: &str) -> History {
 
 #[test]
 fn a_failure_in_the_middle_of_silence_is_found_with_a_window_of_few_operations() {
-    // 3991 is what the second client wrote last.
+    // 3991 is the second client's last write before the pause.
     let result = proved(&with_pause("3 cas [3991,7] 3300 3400 fail"));
     assert_eq!((result.verdict, result.algorithm), (Verdict::Invalid, "zones"));
     let operations = result.certificate.unwrap().operations().len();

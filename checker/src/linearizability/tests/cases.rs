@@ -1,4 +1,4 @@
-//! The subtle cases, each by name. Most were wrong in somebody's first draft.
+//! Tests hand-written corner cases of register linearizability.
 
 use crate::history::History;
 use crate::history::testing::of_notation;
@@ -98,9 +98,9 @@ fn a_read_of_unknown_outcome_says_nothing() {
 fn a_refused_write_did_not_happen() {
     check_valid("1 write 1 0 5 \n 2 write 2 6 9 fail \n 3 read 1 10 20");
     check_invalid("1 write 1 0 5 \n 2 write 2 6 9 fail \n 3 read 2 10 20");
-    // Read while the refused write was still running: it never happens, so it cannot be seen.
+    // A failed write never takes effect, so even a concurrent read cannot observe it.
     check_invalid("2 write 2 0 100 fail \n 3 read 2 10 20");
-    // Refused once, tried again with the same value and done: written once.
+    // A failed write that is retried successfully counts as one write of the value.
     check_valid("1 write 1 0 5 fail \n 1 write 1 6 9 \n 3 read 1 10 20");
 }
 
@@ -141,14 +141,14 @@ fn repeated_values_do_not_hide_what_the_others_prove() {
     );
 }
 
-/// Makes 7 a value with two writers, so that the frontier decides.
+/// Gives the value 7 two writers, which forces the frontier search.
 const REPEATED: &str = "\n 8 write 7 9000 9001 \n 8 write 7 9002 9003 \n 8 read 7 9004 9005";
 
 #[track_caller]
 fn check_both(notation: &str, expected: Verdict) {
     check_verdict(notation, expected);
     let result = check_verdict(&format!("{notation} {REPEATED}"), expected);
-    // What the other values contradict, zones see all the same.
+    // The zone algorithm still finds violations among the other values.
     assert!(result.algorithm == "frontier" || expected == Verdict::Invalid);
 }
 
@@ -172,7 +172,7 @@ fn nothing_goes_by_unseen_between_a_compare_and_set_and_what_it_found() {
 
 #[test]
 fn a_write_of_the_present_value_changes_nothing_and_counts_as_a_write() {
-    // Between the first write and the compare-and-set, which finds the same value still.
+    // The second write may fall between the first and the compare-and-set, which still finds 1.
     check_valid("1 write 1 0 1 \n 3 write 1 2 3 \n 2 cas [1,2] 2 3 \n 4 read 2 4 5");
     check_valid("1 write 1 0 1 \n 5 write 2 2 4 \n 3 write 1 2 6 \n 2 read 1 7 8");
     check_invalid("1 write 1 0 1 \n 3 write 1 2 3 \n 4 write 2 4 5 \n 2 read 1 6 7");
@@ -192,7 +192,7 @@ fn an_unread_write_of_unknown_outcome_may_be_why_a_compare_and_set_failed() {
     check_both(&format!("{failed} \n 2 write 9 2 -"), Verdict::Valid);
     check_both(&format!("{failed} \n 2 cas [1,9] 2 -"), Verdict::Valid);
     check_both(&format!("{failed} \n 2 cas [3,9] 2 -"), Verdict::Invalid);
-    // It stays: nobody put 1 back.
+    // The unread write persists, as no operation writes 1 again.
     check_both(&format!("{failed} \n 2 write 9 2 - \n 4 read 1 7 8"), Verdict::Invalid);
 }
 
@@ -216,7 +216,7 @@ fn of_two_unread_changes_of_unknown_outcome_the_compare_and_set_may_have_to_come
 
 #[test]
 fn a_write_of_unknown_outcome_hides_another_one_though_it_writes_what_is_there() {
-    // 1 is gone by, null is there again, and the compare-and-set finds it.
+    // The write of null overwrites 1, so the compare-and-set finds null again.
     let hidden =
         "5 write 1 1 7 \n 3 cas [null,2] 1 - \n 4 read 2 3 4 \n 6 write 1 4 9 \n 7 read 2 8 11";
     check_valid(&format!("{hidden} \n 1 write - 3 -"));
@@ -293,7 +293,7 @@ fn a_failed_compare_and_set_did_not_find_what_it_expected() {
     check_invalid("1 write 1 0 5 \n 2 cas [1,2] 6 9 fail \n 3 read 1 10 20");
     check_valid("1 write 1 0 5 \n 2 cas [1,2] 5 9 fail \n 3 read 1 10 20");
     check_valid("1 write 1 0 5 \n 2 cas [1,2] 6 9 fail \n 3 write 3 9 20");
-    // What it was to put there did not come.
+    // The new value of a failed compare-and-set is never written.
     check_invalid("1 write 1 0 5 \n 2 cas [7,2] 6 9 fail \n 3 read 2 10 20");
 }
 

@@ -1,6 +1,6 @@
-//! Two algorithms that share nothing asked about the same large histories: zones and the frontier
-//! about unique values, the frontier and the general search about repeated ones. `checker/tests`
-//! compares all of them with all orders of small histories.
+//! Differential tests on large histories: the zone algorithm against the frontier search for unique
+//! values, and the frontier search against the general search for repeated values. `checker/tests`
+//! compares all three with brute force on small histories.
 
 use super::simulate::{Fault, Flags, simulate, write};
 use crate::formats::{ReadOptions, read};
@@ -14,11 +14,10 @@ use crate::linearizability::frontier::{Found, Item, Register, search};
 use crate::linearizability::general::{self, ModelChoice, check_model};
 use crate::verdict::Verdict;
 
-/// What one frontier may look at: a few seconds. Fifty clients at one register can need more, where
-/// zones need one sort.
+/// Limit for one search, a few seconds of work. Fifty clients on one register can exceed it.
 const CONFIGURATIONS_MAX: u64 = 2_000_000;
 
-/// A simulated history, and its verdict where that is certain.
+/// Returns a simulated history, and its expected verdict if that is known by construction.
 fn history(flags: &Flags) -> (History, Option<Verdict>) {
     let simulated = simulate(flags);
     let mut file = Vec::new();
@@ -31,7 +30,7 @@ fn history(flags: &Flags) -> (History, Option<Verdict>) {
     (history, simulated.is_certain.then_some(verdict))
 }
 
-/// How often two algorithms both had an answer.
+/// Number of comparisons by verdict.
 #[derive(Debug, Default)]
 struct Tally {
     valid: usize,
@@ -39,7 +38,7 @@ struct Tally {
     open: usize,
 }
 
-/// Compares, key by key, what zones say with what the frontier says.
+/// Checks that the zone algorithm and the frontier search agree on every key.
 fn compare_with_frontier(flags: &Flags, tally: &mut Tally) {
     let (history, certain) = history(flags);
     let by_key = ByKey::of(&history);
@@ -58,8 +57,8 @@ fn compare_with_frontier(flags: &Flags, tally: &mut Tally) {
             Found::Invalid(item) => {
                 tally.invalid += 1;
                 assert_eq!(result.verdict, Verdict::Invalid, "{flags:?}: {result:?}");
-                // The frontier stops at the first return that nothing explains; no certificate can
-                // be certain sooner.
+                // The frontier search stops at the first completion that cannot be linearized, so
+                // no certificate can establish the violation earlier.
                 let returned_ns = register.items[item].returned_ns;
                 let certain_ns =
                     result.certain_ns.and_then(|certain_ns| i64::try_from(certain_ns).ok());
@@ -73,7 +72,7 @@ fn compare_with_frontier(flags: &Flags, tally: &mut Tally) {
     }
 }
 
-/// What goes wrong, and the share of compare-and-sets.
+/// Pairs of an injected fault and the fraction of compare-and-set operations.
 const FAULTS: [(Fault, f64); 6] = [
     (Fault::None, 0.0),
     (Fault::None, 0.3),
@@ -83,7 +82,7 @@ const FAULTS: [(Fault, f64); 6] = [
     (Fault::Double, 0.0),
 ];
 
-/// Good and bad histories of each width, with and without compare-and-sets.
+/// Compares the algorithms for each client count and each entry of `FAULTS`.
 #[track_caller]
 fn check_zones(operations: usize, widths: &[usize], seeds: u64) {
     let mut tally = Tally::default();
@@ -98,7 +97,7 @@ fn check_zones(operations: usize, widths: &[usize], seeds: u64) {
                     keys: 1 + seed as usize % 2,
                     unknown: [0.0, 0.01][seed as usize % 2],
                     seed,
-                    // Where a fault shows seldom, the history is compared all the same.
+                    // Try few seeds: a history is still compared if its fault did not show.
                     seeds: 3,
                     ..Flags::default()
                 };

@@ -1,4 +1,5 @@
-//! Every end of the search: budgets, the caller's stop, any width; and what is said then.
+//! Tests how the search ends: exhausted budgets, cancellation and the reasons reported for them.
+//! Also covers high concurrency, thread counts and saved proofs.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +15,7 @@ use crate::linearizability::{
 };
 use crate::verdict::Verdict;
 
-/// Twelve clients that write few values, a long time.
+/// Returns a history that is expensive to search: twelve clients and few distinct values.
 fn hard() -> History {
     atomic_with_cas(&mut ChaCha8Rng::seed_from_u64(30), 2_000, 12, Values::Repeated, false)
 }
@@ -76,7 +77,7 @@ fn what_is_said_to_be_proved_is_linearizable() {
         let ended =
             history.operations.iter().find(|operation| operation.complete_line() == Some(line));
         let end_ns = ended.and_then(Operation::returned_ns).unwrap();
-        // What was under way may have happened or not.
+        // Writes in progress at the cut become indeterminate.
         let cut = |operation: &Operation| match operation.returned_ns() {
             Some(returned_ns) if returned_ns >= end_ns => {
                 let is_change = operation.f != Function::Read && operation.outcome == Outcome::Ok;
@@ -120,7 +121,7 @@ fn any_number_of_operations_may_be_open_at_once() {
     }
 }
 
-/// Forty keys of different lengths, through the reader; every third is disturbed.
+/// Parses a history of forty keys of different lengths. Every third key has a perturbed read.
 fn of_many_keys() -> History {
     let mut chance = ChaCha8Rng::seed_from_u64(31);
     let mut events: Vec<(u64, bool, String)> = Vec::new();

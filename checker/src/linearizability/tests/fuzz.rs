@@ -1,4 +1,4 @@
-//! Zones and the frontier against brute force on small random histories.
+//! Compares the zone algorithm and the frontier search with brute force on small random histories.
 
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
@@ -21,7 +21,7 @@ struct Tally {
     invalid: usize,
 }
 
-/// Checks one history in every way; a wrong answer panics with the history.
+/// Checks the verdict, certificate and witness of one history against brute force.
 fn check_one(history: History, tally: &mut Tally) {
     let linearizable = is_linearizable(&history, &history.operations);
     let results = check(&history);
@@ -45,20 +45,20 @@ fn check_one(history: History, tally: &mut Tally) {
                 check_witness(&history, &certificate);
             }
             let witness = Witness::of(&history, result).expect("an invalid key has a witness");
-            // Through JSON and back costs more than all the rest.
+            // Sample the JSON round trip, which costs more than all the other checks together.
             if tally.invalid.is_multiple_of(10) {
                 check_lines(&witness);
             }
         }
         _ => panic!("undecided: {:?} of {:#?}", result.reason, history.operations),
     }
-    // Where the frontier decided, it was asked already; of the others some will do.
+    // Also run the frontier search on a sample of the histories that zones decided.
     if result.algorithm == "zones" && (tally.valid + tally.invalid).is_multiple_of(4) {
         check_frontier(&history, linearizable);
     }
 }
 
-/// The frontier by itself, and its order.
+/// Checks the verdict of the frontier search alone, and verifies its linearization.
 fn check_frontier(history: &History, linearizable: bool) {
     let places: Vec<u32> = (0..history.operations.len() as u32).collect();
     let register =
@@ -77,8 +77,8 @@ fn check_frontier(history: &History, linearizable: bool) {
     }
 }
 
-/// The certificate's operations alone are not linearizable, they are few, and no read and no value
-/// can be spared.
+/// Checks that the certificate has at most six operations, that they alone are not linearizable,
+/// and that removing any read or any value makes them linearizable.
 fn check_witness(history: &History, certificate: &Certificate) {
     let witness: Vec<Operation> =
         certificate.operations().into_iter().map(|place| history.operations[place]).collect();
@@ -102,7 +102,7 @@ fn check_witness(history: &History, certificate: &Certificate) {
     }
 }
 
-/// The witness as a file is a history that is invalid by itself.
+/// Checks that the witness, written as a history and parsed again, is still invalid.
 fn check_lines(witness: &Witness) {
     let lines = witness.history_lines();
     let again = History::read(lines.as_slice()).expect("a witness is a history");
@@ -160,7 +160,8 @@ fn an_atomic_register_is_valid_at_any_size() {
     }
 }
 
-/// Compare-and-sets of every ending, thrown together or by construction, disturbed or not.
+/// Generates a history with compare-and-sets. `round` selects an arbitrary history, a linearizable
+/// one, or a linearizable one with a perturbed read.
 fn with_cas(chance: &mut ChaCha8Rng, round: usize, values: Values) -> History {
     if round % 4 < 2 {
         return chaos_with_cas(chance, values);

@@ -1,5 +1,5 @@
-//! The check against a brute-force search, against planted faults, against itself, and case by
-//! case.
+//! Tests the register checker against brute force, with injected faults, across its own algorithms,
+//! and on hand-written cases.
 
 mod bare;
 mod cases;

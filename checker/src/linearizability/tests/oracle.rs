@@ -1,5 +1,5 @@
-//! Brute force: tries every order, remembers what it has tried. Shares nothing with the algorithms
-//! but the meaning of an operation.
+//! A brute-force linearizability oracle that tries every order and memoises visited states. It
+//! shares only the interpretation of operations with the algorithms under test.
 
 use rustc_hash::FxHashSet;
 
@@ -8,8 +8,8 @@ use crate::history::History;
 use crate::history::operation::{Operation, Outcome};
 use crate::history::values::ValueId;
 
-/// Whether `operations` of `history`, all of one register, have an order that a register allows and
-/// that time allows. At most 32 that say something.
+/// Returns whether `operations`, all on one register, have a legal order that respects real time.
+/// At most 32 of them may write or observe a value.
 pub(super) fn is_linearizable(history: &History, operations: &[Operation]) -> bool {
     let operations: Vec<(&Operation, Meaning)> = operations
         .iter()
@@ -34,7 +34,7 @@ pub(super) fn is_linearizable(history: &History, operations: &[Operation]) -> bo
             .min()
             .unwrap_or(u64::MAX);
         for (place, (operation, meaning)) in left() {
-            // Something that is left returned before this one began: not its turn.
+            // Another remaining operation completed before this one was invoked and must go first.
             if operation.invoked_ns > first_return_ns {
                 continue;
             }

@@ -1,4 +1,4 @@
-//! Faults planted into long valid histories so that they are certain: every one is found, with a
+//! Injects definite violations into long valid histories, and checks that each is found with a
 //! small witness.
 
 use rand::{RngExt, SeedableRng};
@@ -12,8 +12,8 @@ use crate::history::values::ValueId;
 use crate::linearizability::check;
 use crate::verdict::Verdict;
 
-/// Plants a fault a thousand times. `plant` changes a valid history so that it is certainly broken,
-/// or says that this one has no place for it.
+/// Checks that a violation is detected in each of 1,000 histories. `inject` makes a valid history
+/// invalid, or returns `false` if the history has no suitable operations.
 #[track_caller]
 fn check_all_found(seed: u64, plant: impl Fn(&mut ChaCha8Rng, &mut Vec<Operation>) -> bool) {
     let mut chance = ChaCha8Rng::seed_from_u64(seed);
@@ -94,7 +94,7 @@ fn finds_every_lost_write_that_hides_behind_nothing() {
         if !operations.iter().any(acknowledged) {
             return false;
         }
-        // Whatever was acknowledged is gone: the register is empty again.
+        // The read sees an empty register, so the acknowledged writes are lost.
         operations[read] = operations[read].seeing(ValueId::NULL);
         true
     });

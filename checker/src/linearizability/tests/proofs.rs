@@ -1,4 +1,4 @@
-//! The verifier believes no proof that does not hold.
+//! Tests that the verifier rejects forged certificates and linearizations.
 
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
@@ -37,7 +37,7 @@ fn a_certificate_made_up_is_believed_only_where_brute_force_agrees() {
 }
 
 fn made_up(chance: &mut ChaCha8Rng, count: u32) -> Certificate {
-    // One place past the end, and now and then the initial write.
+    // Includes one index past the end, and occasionally the initial write.
     let mut place = || {
         if chance.random_ratio(1, 8) {
             Place::INITIAL
@@ -77,7 +77,7 @@ fn a_true_certificate_with_one_place_changed_is_believed_only_if_it_still_holds(
         }
         *place = changed;
         match verify::invalid(&history, result.key, &Certificate::Overlap { one, other }) {
-            // Another read of the same value may prove the same.
+            // Another read of the same value may prove the same violation.
             Ok(()) => believed += 1,
             Err(_) => rejected += 1,
         }

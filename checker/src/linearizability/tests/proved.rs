@@ -1,11 +1,11 @@
-//! Every answer on registers that any test of this crate gets is proved on its way there: no test
-//! can leave that out.
+//! Proof verification that the register checker calls on every result in this crate's unit tests,
+//! so that no test can skip it.
 
 use crate::history::History;
 use crate::linearizability::{KeyResult, Options, linearization_with, verify};
 use crate::verdict::Verdict;
 
-/// Replays what proves a result.
+/// Verifies the linearization of a valid result or the certificate of an invalid one.
 #[track_caller]
 pub(in crate::linearizability) fn prove(
     history: &History,

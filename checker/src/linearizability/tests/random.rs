@@ -1,4 +1,4 @@
-//! Random histories of one key.
+//! Generators of random single-register histories.
 
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
@@ -8,16 +8,16 @@ use crate::history::operation::{Function, Operation};
 use crate::history::testing::{of_operations, operation};
 use crate::history::values::{ValueId, ValueTable};
 
-/// Whether written values are all different.
+/// Whether generated writes use distinct values.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Values {
     Unique,
-    /// Few values, null among them.
+    /// Values come from a set of four, including null.
     Repeated,
 }
 
-/// Two to ten operations thrown together: equal times, unknown outcomes, refused writes, reads of
-/// anything.
+/// Generates two to ten arbitrary operations, including tied timestamps, indeterminate outcomes,
+/// failed writes and reads of any value.
 pub(crate) fn chaos(chance: &mut ChaCha8Rng, values: Values) -> Vec<Operation> {
     let count = chance.random_range(2..=10);
     let span_ns = chance.random_range(4..40);
@@ -35,7 +35,7 @@ pub(crate) fn chaos(chance: &mut ChaCha8Rng, values: Values) -> Vec<Operation> {
                 }
                 (Function::Write, Values::Repeated) => few(chance),
                 (_, Values::Repeated) => few(chance),
-                // One more than was written so far: phantoms and reads of what comes later.
+                // Exceeding the last written value yields phantom reads and reads of later writes.
                 _ => Some(chance.random_range(0..=written + 1)).filter(|&value| value > 0),
             };
             let made = operation(place, f, value, invoked_ns, returned_ns);
@@ -48,9 +48,8 @@ fn few(chance: &mut ChaCha8Rng) -> Option<i64> {
     Some(chance.random_range(0..4)).filter(|&value| value > 0)
 }
 
-/// A history of `count` operations by `clients`, each in a closed loop, of a register that takes
-/// effect at one moment within each interval: linearizable by construction. Unknown writes take
-/// effect or not, soon or much later.
+/// Generates `count` operations of closed-loop clients on an atomic register, so they are
+/// linearizable by construction. An indeterminate write may take effect late or never.
 pub(crate) fn atomic(
     chance: &mut ChaCha8Rng,
     count: usize,
@@ -58,7 +57,7 @@ pub(crate) fn atomic(
     values: Values,
 ) -> Vec<Operation> {
     let mut free_ns = vec![0_u64; clients];
-    // When each operation takes effect; the place breaks ties, as any order does for equal moments.
+    // Linearization point and index of each operation. Ties may be broken in any order.
     let mut effects: Vec<(u64, usize)> = Vec::new();
     let mut plan: Vec<(Function, u64, u64, bool)> = Vec::new();
     for place in 0..count {
@@ -98,8 +97,7 @@ pub(crate) fn atomic(
         .collect()
 }
 
-/// One read of an atomic history sees what another operation wrote or saw: often wrong, sometimes
-/// not.
+/// Changes one read to return the value of a random operation, which may cause a violation.
 pub(crate) fn disturbed(chance: &mut ChaCha8Rng, mut operations: Vec<Operation>) -> Vec<Operation> {
     let reads: Vec<usize> =
         (0..operations.len()).filter(|&place| operations[place].observed().is_some()).collect();
@@ -111,7 +109,7 @@ pub(crate) fn disturbed(chance: &mut ChaCha8Rng, mut operations: Vec<Operation>)
     operations
 }
 
-/// A compare-and-set: done, or failed with or without the value it saw, or of unknown outcome.
+/// Turns an operation into a compare-and-set with the given outcome.
 fn cas(
     made: Operation,
     values: &mut ValueTable,
@@ -127,13 +125,13 @@ fn cas(
     }
 }
 
-/// How a compare-and-set ended, unless that is unknown.
+/// Outcome of a compare-and-set. `Failed` holds the observed value, if that was reported.
 enum Ending {
     Done,
     Failed(Option<ValueId>),
 }
 
-/// Like [`chaos`], with compare-and-sets of every ending.
+/// Like [`arbitrary_operations`], but includes compare-and-sets with every outcome.
 pub(crate) fn chaos_with_cas(chance: &mut ChaCha8Rng, values: Values) -> History {
     let mut table = ValueTable::default();
     let mut operations = chaos(chance, values);
@@ -145,7 +143,7 @@ pub(crate) fn chaos_with_cas(chance: &mut ChaCha8Rng, values: Values) -> History
         let count = operations.len() as i64;
         let any = |chance: &mut ChaCha8Rng| match values {
             Values::Unique => {
-                // What writes write, what earlier ones put there, or null.
+                // A value of a plain write or of a compare-and-set (100 and up), or null.
                 let value = if chance.random_ratio(1, 2) {
                     100 + chance.random_range(0..count)
                 } else {
@@ -173,7 +171,7 @@ pub(crate) fn chaos_with_cas(chance: &mut ChaCha8Rng, values: Values) -> History
         let ending = if made.returned_ns().is_some() { ending } else { Ending::Done };
         operations[place] = cas(made, &mut table, expected, new, ending);
     }
-    // Reads see what compare-and-sets put there too.
+    // Make some reads return values written by compare-and-sets.
     for read in operations
         .iter_mut()
         .filter(|operation| operation.observed().is_some() && operation.f == Function::Read)
@@ -187,8 +185,8 @@ pub(crate) fn chaos_with_cas(chance: &mut ChaCha8Rng, values: Values) -> History
     History { values: table, ..of_operations(operations) }
 }
 
-/// Like [`atomic`], with compare-and-sets; those that fail say what they saw in `seen` of all
-/// cases.
+/// Like [`linearizable_operations`], but includes compare-and-sets. With `reports_observed`, a
+/// failed compare-and-set reports the value that it found.
 pub(crate) fn atomic_with_cas(
     chance: &mut ChaCha8Rng,
     count: usize,

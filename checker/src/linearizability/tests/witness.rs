@@ -1,4 +1,4 @@
-//! What a person reads, and what a machine judges again.
+//! Tests the witness of a violation, both as text and as a history that can be checked again.
 
 use insta::assert_snapshot;
 
@@ -200,8 +200,8 @@ fn the_same_history_gives_the_same_bytes() {
 
 #[test]
 fn the_witness_of_a_file_whose_lines_are_not_in_order_can_be_read_again() {
-    // Found by the hostile files: its completion stood before its invocation, as in the file, where
-    // the indices say otherwise.
+    // In this file the completion precedes the invocation, and only the indices give the real
+    // order. The witness must not copy the line order.
     let file = b"{:index 1, :process 0, :type :ok, :f :read, :value 7}\n{:index 0, :process 0, :type :invoke, :f :read, :value nil}\n";
     let history = read(&file[..], &ReadOptions::default()).unwrap().history;
     let lines = witness(&history).history_lines();

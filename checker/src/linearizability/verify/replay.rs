@@ -1,5 +1,5 @@
-//! Replays an order of operations: the whole of what it means that a register is linearizable, in
-//! one function.
+//! Replays an order of register operations. One function holds the complete definition of register
+//! linearizability.
 
 use std::collections::BTreeMap;
 
@@ -8,15 +8,15 @@ use crate::history::History;
 use crate::history::operation::{Function, KeyId, MISMATCH, Operation, Outcome};
 use crate::history::values::ValueId;
 
-/// Replays orders of one history, each of another key.
+/// Verifier for the linearizations of one history, one order per key.
 pub struct Replay<'a> {
     history: &'a History,
     used: Vec<bool>,
-    /// How many operations of each key must stand in its order.
+    /// Number of operations that each key's order must contain.
     owed: BTreeMap<Option<KeyId>, usize>,
 }
 
-/// What an operation of known outcome saw or did; `None` if it says nothing about the register.
+/// The constraint and update that an operation applies to the register.
 enum Claim {
     Was(ValueId),
     WasNot(ValueId),
@@ -48,13 +48,13 @@ fn claim(history: &History, operation: &Operation) -> Option<Claim> {
 }
 
 impl<'a> Replay<'a> {
-    /// Counts what each key's order must have.
+    /// Creates a verifier, counting the operations that each key's order must contain.
     pub fn of(history: &'a History) -> Replay<'a> {
         let mut owed = BTreeMap::new();
         for operation in &history.operations {
             let known =
                 operation.outcome != Outcome::Unknown && claim(history, operation).is_some();
-            // No order can have an operation that no register knows: its key is never proved.
+            // An unsupported operation cannot appear in any order, so its key is never proved.
             let foreign = match operation.f {
                 Function::Other(_) => true,
                 Function::Cas => {
@@ -69,12 +69,12 @@ impl<'a> Replay<'a> {
         Replay { history, used: vec![false; history.operations.len()], owed }
     }
 
-    /// Replays `order` (places in [`History::operations`]) as a linearization of the register
+    /// Replays `order` (indices into [`History::operations`]) as a linearization of the register
     /// `key`.
     ///
     /// # Errors
-    /// If the order leaves out or repeats an operation, contradicts time, or a read sees another
-    /// value than the last one written.
+    /// If the order omits or repeats an operation, violates real time, or has a read that does not
+    /// return the last value written.
     pub fn order(&mut self, key: Option<KeyId>, order: &[usize]) -> Result<(), Rejection> {
         let mut owed = self.owed.get(&key).copied().unwrap_or(0);
         let (mut value, mut latest_invocation_ns) = (ValueId::NULL, 0);

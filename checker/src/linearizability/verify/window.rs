@@ -1,4 +1,5 @@
-//! Checks a window: its cuts are allowed, and no order explains what they leave.
+//! Verifies a window certificate: the window is soundly cut from the history, and has no
+//! linearization.
 
 use rustc_hash::FxHashSet;
 
@@ -11,7 +12,8 @@ use super::{Check, Rejection, require};
 use crate::history::values::ValueId;
 
 impl Check<'_> {
-    /// The three cuts of a window are allowed, and no order explains what they leave.
+    /// Checks that the window's three cuts are sound and that the remaining operations have no
+    /// linearization.
     pub(super) fn window(&self, window: &Window) -> Result<(), Rejection> {
         let Window { anchor, unplaceable, ref operations } = *window;
         let returned = |place: Place| {
@@ -66,12 +68,12 @@ impl Check<'_> {
     }
 }
 
-/// Most operations of a window for which every order is tried.
+/// Largest window, in operations, that is checked by brute force.
 const TRIED_MAX: usize = 20;
 
-/// Whether some order explains the operations: every order is tried, and what was tried is
-/// remembered. A larger window is left to the search, which finds nothing that is not there, but is
-/// no independent witness.
+/// Returns whether `items` have a linearization, by memoised brute force. Larger windows use the
+/// frontier search, which is not an independent check, and count as linearizable if it runs out of
+/// budget.
 fn has_order(items: &[Item], initial: ValueId) -> bool {
     if items.len() > TRIED_MAX {
         let register = Register::of(items.iter().copied(), initial);

@@ -1,4 +1,4 @@
-//! The writes and compare-and-sets that lead to what a witness's operations saw.
+//! Finds the writes and compare-and-sets that produced the values observed in a witness.
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
@@ -7,9 +7,8 @@ use crate::history::History;
 use crate::history::operation::KeyId;
 use crate::history::values::ValueId;
 
-/// The operations `named` and those without which what they found would be a value that nobody
-/// wrote; sorted. Where a value has several writers nobody can say which one it was, and nothing is
-/// added.
+/// Returns `cited` plus, transitively, the writers of the values they observed, sorted. A value
+/// with several writers is ambiguous and adds none.
 pub(super) fn with_links(history: &History, key: Option<KeyId>, named: &[usize]) -> Vec<usize> {
     let found = |place: &usize| Meaning::of(history, &history.operations[*place]).found();
     let mut places: FxHashSet<usize> = named.iter().copied().collect();
@@ -18,7 +17,7 @@ pub(super) fn with_links(history: &History, key: Option<KeyId>, named: &[usize])
         .iter()
         .filter_map(|place| Meaning::of(history, &history.operations[*place]).written())
         .collect();
-    // Without compare-and-sets a certificate names the writes that it needs.
+    // Without compare-and-sets, a certificate already cites the writes it needs.
     if work.iter().all(|value| written.contains(value)) {
         return named.to_vec();
     }

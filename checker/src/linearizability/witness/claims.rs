@@ -1,4 +1,5 @@
-//! The claim as a sentence that a person can follow: who did what when, and why that cannot be.
+//! Explains a violation claim in a sentence: which process did what, when, and why that is
+//! impossible.
 
 use super::{SHOWN_CHARS_MAX, described, model};
 use crate::escape::visible;
@@ -9,17 +10,17 @@ use crate::model::{Call, Counter, CounterOp, Model, Value};
 use crate::seconds::digits_of;
 use crate::sorting::LightSort as _;
 
-/// The words for one refused object.
+/// Formats the explanation of one refuted object.
 pub(super) struct Words<'a> {
     pub(super) history: &'a History,
     places: &'a [u32],
     pub(super) refusal: &'a Refusal,
     pub(super) claim: Option<&'a Claim>,
-    /// Digits behind the point in which times are shown.
+    /// Decimal places of the displayed times.
     pub(super) digits: usize,
 }
 
-/// Most values of a chain that a sentence names.
+/// Maximum number of values or operations that a sentence lists.
 const CHAIN_SHOWN_MAX: usize = 5;
 
 impl<'a> Words<'a> {
@@ -34,7 +35,7 @@ impl<'a> Words<'a> {
         words
     }
 
-    /// The places of the operations that show the claim to be true.
+    /// Returns the sorted indices of the operations that demonstrate `claim`.
     pub(super) fn operations(&self, claim: &Claim) -> Vec<usize> {
         let mut places = claim.operations();
         match claim {
@@ -258,7 +259,8 @@ impl<'a> Words<'a> {
         }
     }
 
-    /// The operations of `last`'s kind within the stretch, and the others that touch it.
+    /// Returns the lock operations of `last`'s kind inside the span, and those of the opposite kind
+    /// that overlap it.
     pub(super) fn sides(&self, first: Option<usize>, last: usize) -> (Vec<usize>, Vec<usize>) {
         let from_ns = first.map_or(0, |first| self.operation(first).invoked_ns);
         let until_ns = self.ended_ns(last);
@@ -281,8 +283,8 @@ impl<'a> Words<'a> {
         [many, others].concat()
     }
 
-    /// What a read of a counter can have seen at least and at most, and whether amounts that need
-    /// not count make the least less.
+    /// Returns the least and greatest value that a counter read may return, and whether uncertain
+    /// negative adds lower the minimum.
     fn bounds(&self, read: usize) -> (i128, i128, bool) {
         let (mut certain, mut less, mut more) = (0_i128, 0_i128, 0_i128);
         for place in self.own().filter(|&place| self.operation(place).outcome != Outcome::Fail) {
@@ -333,7 +335,7 @@ impl<'a> Words<'a> {
         }
     }
 
-    /// The bound that a read of a counter broke.
+    /// Describes the bound that a counter read violated.
     pub(super) fn bound(&self, read: usize) -> String {
         let (least, most, _) = self.bounds(read);
         if self.is_low(read, least) {
@@ -405,8 +407,8 @@ impl<'a> Words<'a> {
         because
     }
 
-    /// The fewest digits behind the point, of 3, 6 and 9, that tell the times of the claim's
-    /// operations apart.
+    /// Returns the fewest decimal places, of 3, 6 and 9, that distinguish the times of the cited
+    /// operations.
     fn digits(&self) -> usize {
         let places = match self.claim {
             None => self.refusal.window.clone(),
@@ -427,8 +429,8 @@ impl<'a> Words<'a> {
         self.places.iter().map(|&place| place as usize)
     }
 
-    /// The operations with this function and argument, those that happened first, by their
-    /// beginning.
+    /// Returns the operations with function `f` and argument `value` in invocation order, failed
+    /// ones last.
     pub(super) fn with(&self, f: &str, value: &Value) -> Vec<usize> {
         let is_it = |place: &usize| {
             self.f(*place) == f
@@ -446,7 +448,7 @@ impl<'a> Words<'a> {
         self.with("add", &Value::of_json(value)).first().copied()
     }
 
-    /// The first known dequeue of what `enqueue` enqueued.
+    /// Returns the first successful dequeue of the value that `enqueue` enqueued.
     fn dequeue_of(&self, enqueue: usize) -> Option<usize> {
         let value = Value::of(self.history, self.operation(enqueue).argument);
         let is_it = |place: &usize| {
@@ -466,7 +468,7 @@ impl<'a> Words<'a> {
         values.join(", ")
     }
 
-    /// "the read by process 3 (1.203 s to 1.207 s)".
+    /// Formats a read, as in "the read by process 3 (1.203 s to 1.207 s)".
     fn read_of(&self, read: usize) -> String {
         let f = visible(self.f(read), SHOWN_CHARS_MAX);
         format!(
@@ -481,7 +483,8 @@ impl<'a> Words<'a> {
         self.says(read, ["is missing", "did not find"], value)
     }
 
-    /// What a read of the whole holds, a question about one value finds.
+    /// Describes a read's result for `value`, choosing the verb for a full read or for a `contains`
+    /// query.
     fn says(&self, read: usize, [whole, one]: [&str; 2], value: &str) -> String {
         let verb = if self.f(read) == "contains" { one } else { whole };
         format!("{} {verb} {}", self.read_of(read), shown(value))
@@ -520,7 +523,8 @@ impl<'a> Words<'a> {
         )
     }
 
-    /// The last moment at which it can have taken effect, with what clocks may differ by.
+    /// Returns the latest time at which the operation can have taken effect, including the clock
+    /// error.
     pub(super) fn ended_ns(&self, place: usize) -> u64 {
         let returned_ns = self.operation(place).returned_ns();
         returned_ns

@@ -1,17 +1,18 @@
-//! One operation of any model in a few words: `enqueue 5`, `dequeue -> nothing`, `read -> [1,2]`.
+//! Describes one operation of any model briefly, as in `enqueue 5`, `dequeue -> nothing` or
+//! `read -> [1,2]`.
 
 use super::{Outcome, SHOWN_CHARS_MAX, WitnessOperation};
 use crate::escape::visible;
 use crate::model::Value;
 
-/// The words, hostile text escaped and cut.
+/// Returns a short description of `operation`, with untrusted text escaped and truncated.
 pub(super) fn operation(operation: &WitnessOperation) -> String {
     let f = visible(&operation.f, SHOWN_CHARS_MAX);
     let asked = operation.asked.as_deref().unwrap_or(&operation.value);
     let (asked, seen) =
         (visible(asked, SHOWN_CHARS_MAX), visible(&operation.value, SHOWN_CHARS_MAX));
     let known = operation.outcome == Outcome::Ok;
-    // A number or an object that the store made, and not a word that it was done.
+    // The result is a number or object produced by the store, not a mere acknowledgement.
     let is_told = seen != asked
         && seen.starts_with(|first: char| first == '-' || first == '{' || first.is_ascii_digit());
     let words = match operation.f.as_str() {
@@ -33,7 +34,7 @@ pub(super) fn operation(operation: &WitnessOperation) -> String {
             "{f} {}",
             transaction(if known { &operation.value } else { asked_of(operation) })
         ),
-        // The one step of a log, with the offsets that it returned.
+        // A single log operation, with the offsets that it returned.
         "send" | "poll" if known && operation.value.starts_with("[[") => {
             transaction(&operation.value).trim_start_matches(':').to_owned()
         }
@@ -56,7 +57,7 @@ fn asked_of(operation: &WitnessOperation) -> &str {
     operation.asked.as_deref().unwrap_or("null")
 }
 
-/// `r x 1, w y 2` for `[["r","x",1],["w","y",2]]`.
+/// Formats a transaction, such as `r x 1, w y 2` for `[["r","x",1],["w","y",2]]`.
 fn transaction(json: &str) -> String {
     let Some(parts) = Value::of_json(json).items() else {
         return visible(json, SHOWN_CHARS_MAX);

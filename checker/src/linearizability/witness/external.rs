@@ -1,5 +1,5 @@
-//! The witness for an external model. Squall does not know which fields matter to it, so operations
-//! are shown with all of them.
+//! Builds the witness for an external model. Squall cannot know which fields matter to the model,
+//! so operations are shown with all of them.
 
 use std::collections::BTreeMap;
 
@@ -13,13 +13,13 @@ use crate::model::{file_fields, members};
 use crate::seconds::digits_of;
 use crate::sorting::LightSort as _;
 
-/// Longest state in a sentence, in characters.
+/// Maximum characters of a model state quoted in a sentence.
 const STATE_CHARS_MAX: usize = 120;
 
-/// Operations from which it is learned which fields repeat the columns of the table.
+/// Number of operations sampled to learn which file fields duplicate the table's columns.
 const SAMPLE: usize = 200;
 
-/// Fields of two-line formats that the columns of the table always cover.
+/// Fields of invocation and completion lines that the table's columns always cover.
 const BOOKKEEPING: [&str; 3] = ["type", "time", "index"];
 
 impl Witness {
@@ -58,8 +58,9 @@ impl Witness {
         }
     }
 
-    /// The operation of this witness that was invoked on `line`, with all its fields, if an
-    /// [`ExternalModel`](crate::model::ExternalModel) has judged it. Control characters are escaped.
+    /// Returns the operation invoked on `line` with all its fields, if an
+    /// [`ExternalModel`](crate::model::ExternalModel) checked this witness. Control characters are
+    /// escaped.
     pub fn description(&self, line: u64) -> Option<&str> {
         self.descriptions.get(&line).map(String::as_str)
     }
@@ -79,7 +80,7 @@ fn refused_states(found: &Counterexample) -> String {
     )
 }
 
-/// What the contradiction depends on beside the operations that are shown.
+/// Describes which operations the counterexample relies on besides those shown.
 fn extent(found: &Counterexample) -> Option<String> {
     match (found.assumed, found.operations.len()) {
         (0, 1) => None,
@@ -99,7 +100,8 @@ fn extent(found: &Counterexample) -> Option<String> {
     }
 }
 
-/// For each member of an operation, the field that most often has its value.
+/// Maps each standard member of an operation to the file field that most often holds the same
+/// value.
 fn member_sources(history: &History) -> BTreeMap<&'static str, &str> {
     let mut counts: BTreeMap<&'static str, BTreeMap<&str, usize>> = BTreeMap::new();
     for operation in history.operations.iter().take(SAMPLE) {
@@ -116,14 +118,15 @@ fn member_sources(history: &History) -> BTreeMap<&'static str, &str> {
     counts.into_iter().filter_map(likeliest).collect()
 }
 
-/// Whether a field has a member's value. Keys are strings, also where the file has numbers.
+/// Returns whether a file field has the same value as a member. Keys are strings even where the
+/// file has numbers.
 fn is_same(field: &str, member: &str) -> bool {
     let parsed = |json| serde_json::from_str::<serde_json::Value>(json).ok();
     member != "null" && (field == member.trim_matches('"') || parsed(field) == parsed(member))
 }
 
-/// `put a "new" -> true if_match="e1"`: function, key, input, output, and the fields that repeat
-/// none of the members.
+/// Formats function, key, input, output and any remaining fields, as in
+/// `put a "new" -> true if_match="e1"`.
 fn description(history: &History, operation: &Operation, sources: &BTreeMap<&str, &str>) -> String {
     let short = |text: &str| visible(text, SHOWN_CHARS_MAX);
     let members = members(history, operation);

@@ -1,5 +1,5 @@
-//! What a picture of a witness has to show: the operation that has no place, why in a few words,
-//! and the gap in time that forbids it.
+//! Determines what a witness diagram highlights: the failing operation, a short reason, and the
+//! time gap that proves the violation.
 
 use super::claims::Words;
 use crate::escape::visible;
@@ -7,19 +7,19 @@ use crate::history::operation::Outcome;
 use crate::linearizability::general::Claim;
 use crate::model::Value;
 
-/// The heart of a witness that is not about a register of one key.
+/// The operation to highlight in a witness, for objects other than a single-key register.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Heart {
-    /// The line of the invocation of the operation that has no place.
+    /// Invocation line of the operation that cannot be linearized.
     pub line: u64,
-    /// Why: `5 was added`.
+    /// Short label with the reason, such as `5 was added`.
     pub words: String,
-    /// From one operation's end to the begin of another, in nanoseconds, if that forbids it; and
-    /// whether the words happened so long `before` or `later`.
+    /// The gap that proves the violation, if any: one operation's return and another's invocation
+    /// in nanoseconds, and whether the label's event came `before` or `later`.
     pub gap: Option<(u64, u64, &'static str)>,
 }
 
-/// Longest value in the words, in characters.
+/// Maximum characters of a value in a diagram label.
 const VALUE_CHARS_MAX: usize = 14;
 
 fn short(json: &str) -> String {
@@ -27,7 +27,7 @@ fn short(json: &str) -> String {
 }
 
 impl Words<'_> {
-    /// The heart of what these words are about.
+    /// Returns the operation to highlight for this refutation.
     pub(super) fn heart(&self) -> Heart {
         let (place, words, gap) = match self.claim {
             Some(claim) => self.heart_of(claim),

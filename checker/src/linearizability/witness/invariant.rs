@@ -1,4 +1,4 @@
-//! The witness of a broken invariant: the operations that prove it by themselves.
+//! Builds the witness of an invariant violation from the operations that prove it by themselves.
 
 use super::model::{number_processes, numbered, of_general, subject, sum_of};
 use super::{Heart, Witness, WitnessOperation, show};
@@ -11,7 +11,8 @@ use crate::seconds::digits_of;
 use crate::sorting::LightSort as _;
 
 impl Witness {
-    /// The witness of an object that breaks its invariant; `None` for any other.
+    /// Builds the witness of an object that violates its invariant, or returns `None` if it does
+    /// not.
     pub(super) fn of_invariant(
         history: &History,
         choice: ModelChoice,
@@ -21,7 +22,7 @@ impl Witness {
         Some(Witness::of_breach(history, choice, result, breach))
     }
 
-    /// The witness of an object that did what its model forbids.
+    /// Builds the witness for an invariant `violation` of the object in `result`.
     pub(super) fn of_breach(
         history: &History,
         choice: ModelChoice,

@@ -1,4 +1,4 @@
-//! The witness as a history of its own, which ends in the same verdict.
+//! Writes a witness as a standalone history that gets the same verdict.
 
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -9,7 +9,8 @@ use crate::history::mark::Clock;
 use crate::history::read::FORMAT_VERSION;
 use crate::sorting::LightSort as _;
 
-/// A line of an operation whose value is kept to the letter; `line` says where it stood.
+/// One event of `witness.jsonl`. The value is kept verbatim, and `line` is its line in the original
+/// file.
 #[derive(Serialize)]
 struct Line<'a> {
     index: usize,
@@ -30,7 +31,7 @@ struct Line<'a> {
     line: u64,
 }
 
-/// Why an operation failed: for a compare-and-set it decides what that says.
+/// The error of a failed compare-and-set, which determines what the failure reveals.
 #[derive(Serialize)]
 struct Error<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -39,8 +40,8 @@ struct Error<'a> {
     seen: Option<&'a RawValue>,
 }
 
-/// Only what the verdict depends on: with the run's own header the rules for whole runs would
-/// apply.
+/// A header with only the fields that affect the verdict. The run's own header would enable the
+/// rules for complete runs.
 #[derive(Serialize)]
 struct Header<'a> {
     squall_history: u32,
@@ -50,11 +51,10 @@ struct Header<'a> {
 }
 
 impl Witness {
-    /// What stands in `witness.jsonl`: the operations' events in the order of time, and at equal
-    /// times operation by operation, so that a process never has two open. The order of the file's
-    /// own lines would not do: an EDN file may be sorted by anything. An operation of unknown
-    /// outcome is left open, which means the same. A header is there only where clocks differ, or
-    /// where numbers would pass for echoes.
+    /// Returns the contents of `witness.jsonl`. Events are sorted by time, and by operation at
+    /// equal times, so that no process has two pending operations. (File order would not do: an EDN
+    /// file may be sorted by anything.) Indeterminate operations get no completion. A header is
+    /// written only for a clock error, or if results could be mistaken for echoed arguments.
     pub fn history_lines(&self) -> Vec<u8> {
         let mut out = Vec::new();
         let numbered = self.listed();
@@ -72,7 +72,8 @@ impl Witness {
                 EventType::Invoke,
             ));
             let completion = match operation.outcome {
-                // What it stands for happened, even if it failed itself.
+                // The write that this anchor represents took effect, even if the anchor itself
+                // failed.
                 _ if operation.stands_for_write.is_some() => Some(EventType::Ok),
                 Outcome::Ok => Some(EventType::Ok),
                 Outcome::Fail => Some(EventType::Fail),
@@ -93,7 +94,7 @@ impl Witness {
         out
     }
 
-    /// The functions that the header lists as returning numbers.
+    /// Returns the functions that the header must list as returning counter values.
     fn listed(&self) -> &[&'static str] {
         let is_needed = self.operations.iter().any(|operation| self.looks_like_echo(operation));
         if is_needed { &self.numbered } else { &[] }
@@ -125,7 +126,7 @@ impl Witness {
             Some(asked) if kind == EventType::Invoke => asked,
             _ => &operation.value,
         };
-        // A sum of additions has returned no number.
+        // A merged sum of adds has no returned counter value.
         let is_silent = operation.folded > 0 && kind == EventType::Ok && !self.numbered.is_empty();
         let says_value = !is_silent && (says_value || operation.asked.is_some());
         let value: Option<&RawValue> = serde_json::from_str(value).ok().filter(|_| says_value);

@@ -1,5 +1,5 @@
-//! The witness of any model: the operations of its claim, or of its window where no claim says it
-//! shorter.
+//! Builds the witness for any model from the operations of its claim or, if no claim applies, of
+//! its window.
 
 use std::collections::BTreeSet;
 
@@ -15,14 +15,15 @@ use crate::model::{Call, Counter, CounterOp, Echoes, Model, ModelChoice, Returni
 use crate::sorting::LightSort as _;
 
 impl Witness {
-    /// The witness of an object that was judged by `choice`; `None` unless it is invalid.
+    /// Builds the witness of an object checked against `choice`, or returns `None` unless it is
+    /// invalid.
     pub fn of_model(
         history: &History,
         choice: ModelChoice,
         result: &ModelResult,
     ) -> Option<Witness> {
         let Answer::Invalid(refusal) = &result.answer else { return None };
-        // Only the check itself can ask an external model for a witness.
+        // An external model's witness can be built only during the check.
         if result.algorithm == EXTERNAL_ALGORITHM {
             return None;
         }
@@ -75,7 +76,7 @@ impl Witness {
     }
 }
 
-/// The functions whose answers this model has judged as the counter's numbers.
+/// Returns the functions whose results the model treated as counter values.
 pub(super) fn numbered(history: &History, choice: ModelChoice) -> Vec<&'static str> {
     match choice {
         ModelChoice::Counter | ModelChoice::TolerantCounter => {
@@ -85,8 +86,8 @@ pub(super) fn numbered(history: &History, choice: ModelChoice) -> Vec<&'static s
     }
 }
 
-/// The operations that refute a counter whose additions return numbers: those that show that they
-/// are not the new values, and those that show that they are not the old ones.
+/// Returns the operations that refute a counter whose adds return numbers, under both conventions:
+/// returning the new value and returning the old one.
 fn returning_windows(
     history: &History,
     result: &ModelResult,
@@ -106,7 +107,7 @@ fn returning_windows(
     places
 }
 
-/// What stands for many operations belongs to none of their processes.
+/// Gives each merged operation an unused process number, since it belongs to no single process.
 pub(super) fn number_processes(operations: &mut [WitnessOperation]) {
     let free = operations.iter().map(|operation| operation.process).max().unwrap_or_default();
     let folded = operations.iter_mut().filter(|operation| operation.folded > 0);
@@ -115,13 +116,14 @@ pub(super) fn number_processes(operations: &mut [WitnessOperation]) {
     }
 }
 
-/// Whether operations act on several keys at once. What linearizability is for single operations,
-/// strict serializability is for these.
+/// Returns whether the history has multi-key transactions, for which the property checked is strict
+/// serializability.
 pub(crate) fn is_of_transactions(history: &History, choice: ModelChoice) -> bool {
     choice == ModelChoice::Kv && history.functions.find("txn").is_some()
 }
 
-/// "queue `q`", "the lock", "group of keys `a, b`": hostile names are escaped by who prints them.
+/// Returns the noun and name for an object, as in "queue `q`" or "group of keys `a, b`". The caller
+/// must escape the name.
 pub(super) fn subject(
     choice: ModelChoice,
     key: Option<&str>,
@@ -134,7 +136,7 @@ pub(super) fn subject(
     }
 }
 
-/// The values that a claim about a set is about: a read keeps only these.
+/// Returns the values that a set claim is about. The witness shows only these in each read.
 fn kept_values(claim: &Claim) -> Option<Vec<Value>> {
     let values: Vec<&String> = match claim {
         Claim::NeverAdded { value, .. }
@@ -152,7 +154,8 @@ fn of_window(history: &History, choice: ModelChoice, refusal: &Refusal) -> Vec<W
     refusal.window.iter().map(|&place| of_general(history, place, kept)).collect()
 }
 
-/// One operation with both its values; of a list that a read saw only what is kept.
+/// Builds the witness operation at `index` with its argument and result. A set read shows only the
+/// `kept` elements.
 pub(super) fn of_general(
     history: &History,
     place: usize,
@@ -190,9 +193,8 @@ fn projected(
     }
 }
 
-/// The read with what had certainly been added before it as one addition, and as another one what
-/// may have been added by then in the direction in which the read is wrong: as many operations as a
-/// person can add up.
+/// Returns a counter read and up to two merged adds that a person can sum: those that certainly
+/// preceded the read, and the uncertain ones in the direction of its error.
 fn additions(history: &History, places: &[u32], read: usize) -> Vec<WitnessOperation> {
     let finite = |operation: &Operation| {
         operation.returned_ns().map(|ns| ns.saturating_add(history.clock_error_ns()))
@@ -215,8 +217,8 @@ fn additions(history: &History, places: &[u32], read: usize) -> Vec<WitnessOpera
     let seen =
         of_read.observed().and_then(|seen| Value::of(history, seen).integer()).unwrap_or_default();
     let [fewer, more] = possible;
-    // Below all bounds only what may have been taken away matters, above them only what may have
-    // been added.
+    // For a read that is too low only negative uncertain adds matter; for one too high, only
+    // positive ones.
     let possible = if i128::from(seen) < certain.sum + fewer.sum { fewer } else { more };
     let mut operations = vec![of_general(history, read, None)];
     operations.extend(certain.operation(history, true));
@@ -224,7 +226,7 @@ fn additions(history: &History, places: &[u32], read: usize) -> Vec<WitnessOpera
     operations
 }
 
-/// Additions to a counter as one, at `place` and `more`.
+/// Merges the counter adds at `index` and `more` into one witness operation.
 pub(super) fn sum_of(history: &History, place: usize, more: &[usize]) -> WitnessOperation {
     let (mut sum, mut certain) = (Folded::default(), true);
     for &place in more.iter().chain([&place]) {
@@ -238,7 +240,7 @@ pub(super) fn sum_of(history: &History, place: usize, more: &[usize]) -> Witness
     sum.operation(history, certain).unwrap_or_else(|| of_general(history, place, None))
 }
 
-/// Additions taken together.
+/// Accumulates counter adds that the witness shows as one operation.
 #[derive(Default)]
 struct Folded {
     places: Vec<usize>,
@@ -256,7 +258,8 @@ impl Folded {
         self.returned_ns = self.returned_ns.max(operation.returned_ns());
     }
 
-    /// Their sum as one operation: none, itself if it is one.
+    /// Returns the sum as one operation. A single add is returned unchanged, and no add gives
+    /// `None`.
     fn operation(&self, history: &History, certain: bool) -> Option<WitnessOperation> {
         let first = of_general(history, *self.places.first()?, None);
         if self.places.len() == 1 {

@@ -1,4 +1,4 @@
-//! Puts back into a witness what normalisation took out, so that it quotes the file.
+//! Restores the details that normalisation removed, so that a witness quotes the original file.
 
 use super::{SHOWN_CHARS_MAX, Witness, WitnessOperation};
 use crate::escape::visible;
@@ -6,7 +6,7 @@ use crate::history::History;
 use crate::history::annotations::Annotations;
 use crate::history::operation::{Operation, Outcome};
 
-/// Most operations whose fields are quoted.
+/// Maximum number of operations whose fields are quoted.
 const QUOTED_MAX: usize = 8;
 
 impl Witness {
@@ -25,7 +25,7 @@ impl Witness {
             operations
                 .find(|it| (it.invoke_line(), it.process) == (shown.invoke_line, shown.process))
         };
-        // The last operations are those that contradict the others.
+        // The last operations are the ones that contradict the others, so quote those.
         let last = self.operations.len().saturating_sub(QUOTED_MAX);
         let operations = self.operations[last..].iter().filter_map(find);
         self.because.extend(operations.filter_map(|it| quote(history, annotations, it)));
@@ -44,7 +44,7 @@ impl Witness {
         self
     }
 
-    /// Keywords, sets and maps are kept as JSON, which their file does not have.
+    /// Rewrites keywords, sets and maps from their internal JSON form into EDN notation.
     fn spell_as_edn(&mut self, edn_text: fn(&str) -> String) {
         let values = self.operations.iter().flat_map(|it| [Some(&it.value), it.asked.as_ref()]);
         let values = values.flatten().filter(|json| json.contains('{') || json.contains("\":"));
@@ -52,7 +52,7 @@ impl Witness {
             (visible(json, SHOWN_CHARS_MAX), visible(&edn_text(json), SHOWN_CHARS_MAX))
         };
         let mut spellings: Vec<(String, String)> = values.map(spelling).collect();
-        // One value may be a part of another.
+        // Replace longer values first, because one value may contain another.
         spellings.sort_unstable_by(|one, other| (other.0.len(), one).cmp(&(one.0.len(), other)));
         spellings.dedup();
         self.spellings = spellings;
@@ -60,13 +60,13 @@ impl Witness {
         self.because = self.because.iter().map(|line| self.respelled(line.clone())).collect();
     }
 
-    /// A text with the witness's values in the notation of the file.
+    /// Returns `text` with the witness's values in the file's notation.
     pub(super) fn respelled(&self, text: String) -> String {
         self.spellings.iter().fold(text, |text, (json, edn)| text.replace(json, edn))
     }
 }
 
-/// What the file says of an operation besides its values.
+/// Describes an operation's origin and the extra fields that affected its meaning, if any.
 fn quote(history: &History, annotations: &Annotations, operation: &Operation) -> Option<String> {
     let shown = |text| visible(text, SHOWN_CHARS_MAX);
     let is_applied =
@@ -87,7 +87,7 @@ fn quote(history: &History, annotations: &Annotations, operation: &Operation) ->
     }
 }
 
-/// Gives an operation the values that `--values alike` has changed; `None` if it changed none.
+/// Restores the values that `--values alike` normalised. Returns `None` if it changed none.
 fn restore_values(
     history: &History,
     annotations: &Annotations,

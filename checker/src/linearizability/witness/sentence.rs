@@ -1,5 +1,5 @@
-//! The violation as a sentence that a person can follow: who returned before whom, and what was
-//! seen nevertheless.
+//! Explains a register certificate in a sentence: which operation returned before which, and what
+//! was observed regardless.
 
 use super::{Certificate, Place, SHOWN_CHARS_MAX, value_json};
 use crate::escape::visible;
@@ -9,23 +9,23 @@ use crate::history::values::ValueId;
 use crate::seconds::fewest_digits;
 use crate::sorting::LightSort as _;
 
-/// The words of one certificate.
+/// Formats the explanation of one register certificate.
 pub(super) struct Words<'a> {
     pub(super) history: &'a History,
     pub(super) digits: usize,
 }
 
-/// "`first` returned before `then` began".
+/// A real-time precedence: `first` returned before `then` began.
 #[derive(Clone, Copy)]
 struct Edge {
     first: Place,
     then: usize,
 }
 
-/// The fewest digits behind the point, of 3, 6 and 9, that tell the compared times apart.
+/// Returns the fewest decimal places, of 3, 6 and 9, that distinguish the compared times.
 pub(super) fn digits(history: &History, certificate: &Certificate) -> usize {
     let compared_ns = compared_ns(history, certificate);
-    // In a history of a few microseconds every moment would be 0.000 s.
+    // In a history of a few microseconds, every time would otherwise print as 0.000 s.
     let last_ns = history.operations.last().map_or(0, |operation| operation.invoked_ns);
     let tells_apart = |unit_ns| {
         compared_ns.iter().all(|(first_ns, then_ns)| first_ns / unit_ns < then_ns / unit_ns)
@@ -33,7 +33,7 @@ pub(super) fn digits(history: &History, certificate: &Certificate) -> usize {
     fewest_digits(|unit_ns| tells_apart(unit_ns) && (last_ns == 0 || last_ns >= unit_ns))
 }
 
-/// The pairs of times that the proof rests on: the earlier, the later.
+/// Returns the (earlier, later) pairs of times that the certificate relies on.
 fn compared_ns(history: &History, certificate: &Certificate) -> Vec<(u64, u64)> {
     let edges = match *certificate {
         Certificate::PhantomRead { .. }
@@ -62,9 +62,9 @@ fn edge(first: Place, then: Place) -> Option<Edge> {
     then.operation().map(|then| Edge { first, then })
 }
 
-/// The two edges of an overlap; last the one that ends in the latest read, which is where a person
-/// sees the fault. One of them ends in a read: if both ended in writes, each write would have begun
-/// after the other's value was in use.
+/// Returns the two edges of an overlap, ending with the one into the latest read, where the fault
+/// is visible. At least one ends in a read; otherwise each write would have begun after the other's
+/// value was in use.
 fn edges(history: &History, certificate: &Certificate) -> Vec<Edge> {
     let Certificate::Overlap { one, other } = *certificate else {
         return vec![];
@@ -145,7 +145,7 @@ impl Words<'_> {
                     self.returned(write)
                 )
             }
-            // Which write came later is no part of what went wrong.
+            // Do not name the later write; which one it was is irrelevant.
             _ => format!("{read_of}, before any write of that value had begun"),
         }
     }
@@ -181,8 +181,8 @@ impl Words<'_> {
         because
     }
 
-    /// "process 3 finished writing 17 at 1.203 s, but a read that process 5 began later, at
-    /// 1.207 s, still returned 16".
+    /// Describes a stale read, as in "process 3 finished writing 17 at 1.203 s, but a read that
+    /// process 5 began later, at 1.207 s, still returned 16".
     fn contradiction(&self, edge: Edge) -> String {
         let then = &self.history.operations[edge.then];
         if then.f != Function::Read {
@@ -197,7 +197,8 @@ impl Words<'_> {
         )
     }
 
-    /// "process 1 finished writing 16 at 1.100 s, before process 3 began writing 17 at 1.200 s".
+    /// Describes an edge, as in "process 1 finished writing 16 at 1.100 s, before process 3 began
+    /// writing 17 at 1.200 s".
     fn order(&self, Edge { first, then }: Edge) -> String {
         let then = &self.history.operations[then];
         format!(
@@ -209,7 +210,7 @@ impl Words<'_> {
         )
     }
 
-    /// "process 3 finished writing 17 at 1.203 s".
+    /// Describes a completion, as in "process 3 finished writing 17 at 1.203 s".
     fn finished(&self, place: Place) -> String {
         let Some(operation) = self.operation(place) else {
             return format!("the register started with {}", self.at_first());
@@ -218,7 +219,7 @@ impl Words<'_> {
         format!("process {process} finished {action} at {}", self.returned(place))
     }
 
-    /// "writing 17", "cas [1,2]", "reading 16".
+    /// Describes an action, as in "writing 17", "cas [1,2]" or "reading 16".
     fn action(&self, operation: &Operation) -> String {
         let value = self.value(operation);
         match operation.f {
@@ -228,7 +229,7 @@ impl Words<'_> {
         }
     }
 
-    /// "cas [1,2] by process 3 (1.203 s to 1.207 s)".
+    /// Describes an operation, as in "cas [1,2] by process 3 (1.203 s to 1.207 s)".
     fn of(&self, place: Place) -> String {
         let Some(operation) = self.operation(place) else {
             return self.at_first();

@@ -1,16 +1,16 @@
-//! The witness as text: the sentence, then one row per operation.
+//! Renders a witness as text: the explanation, then a table with one row per operation.
 
 use super::{Outcome, SHOWN_CHARS_MAX, Witness, WitnessOperation, described};
 use crate::escape::visible;
 
-/// More compare-and-sets than these between the operations that matter are shown as one line.
+/// Maximum number of linking compare-and-sets to list. More are summarised in one line.
 const LINKS_SHOWN_MAX: usize = 3;
 
 const TITLES: [&str; 6] = ["invoked", "returned", "process", "node", "operation", "lines"];
 
 impl Witness {
-    /// What stands in `witness.txt`. Every line ends; control characters of keys, values and names
-    /// are spelled out.
+    /// Returns the contents of `witness.txt`. Every line ends in a newline, and control characters
+    /// in keys, values and names are escaped.
     pub fn text(&self) -> String {
         let count = match self.operations.len() {
             1 => "1 operation".to_owned(),

@@ -1,19 +1,19 @@
-//! What is wrong with a text that was read, where a few operations tell it.
+//! Explains a lost append: a read whose text lacks a string that had been appended.
 
 use super::claims::{Words, shown};
 use super::{described, model};
 use crate::history::operation::Outcome;
 use crate::model::Value;
 
-/// A read that lacks what was appended to the key before it began.
+/// An append, and a later read that does not contain it.
 pub(super) struct Lost {
     append: usize,
     read: usize,
 }
 
 impl Words<'_> {
-    /// The append that the read of this window lost, if that is what it shows: all else that was
-    /// written had returned before the append began.
+    /// Returns the lost append if the window shows one, which requires that all its other
+    /// operations except the read returned before the append began.
     pub(super) fn lost(&self) -> Option<Lost> {
         let read = self.refusal.stuck;
         let others = || self.refusal.window.iter().copied().filter(|&place| place != read);
@@ -24,7 +24,7 @@ impl Words<'_> {
         if self.f(read) != "read" {
             return None;
         }
-        // Only the last one to begin can have begun after all others had returned.
+        // Only the last operation to begin can have begun after all the others returned.
         let append = others().max_by_key(|&place| self.operation(place).invoked_ns)?;
         let appended = text(Value::of(self.history, self.operation(append).argument));
         let happened = self.operation(append).outcome == Outcome::Ok && self.f(append) == "append";
@@ -35,7 +35,7 @@ impl Words<'_> {
         is_lost.then_some(Lost { append, read })
     }
 
-    /// The loss in one sentence.
+    /// Describes the lost append in one sentence.
     pub(super) fn of_lost(&self, lost: &Lost) -> String {
         let Lost { append, read } = *lost;
         format!(
@@ -51,7 +51,7 @@ impl Words<'_> {
         )
     }
 
-    /// Which write the read goes back to.
+    /// Describes the write from which the read's text derives.
     pub(super) fn because_of_lost(&self, lost: &Lost) -> Option<String> {
         let is_base = |&&place: &&usize| {
             place != lost.append && place != lost.read && self.f(place) != "read"

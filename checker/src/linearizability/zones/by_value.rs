@@ -1,4 +1,4 @@
-//! The clusters while the operations are read: who writes each value, and who saw it.
+//! Builds the value clusters of one key by recording the writer and the readers of each value.
 
 use std::sync::OnceLock;
 
@@ -12,46 +12,44 @@ use crate::history::operation::{Function, Outcome};
 use crate::history::values::ValueId;
 use crate::parallel;
 
-/// Failed compare-and-sets that one piece of work looks at.
+/// Number of failed compare-and-sets that one parallel task checks.
 const CHUNK: usize = 1 << 14;
 
-/// A value that decides something has a second writer.
+/// Error for a value that affects the verdict and has a second writer.
 pub(super) struct Repeated;
 
-/// The clusters of one key, by value.
+/// The clusters of one key under construction, indexed by value.
 pub(super) struct ByValue {
     pub(super) clusters: Vec<Cluster>,
     pub(super) cluster_of: ValueIndex,
-    /// Writes that certainly did not happen, in the order of the file.
+    /// Indices of the operations that definitely failed, in file order.
     refused: Vec<u32>,
-    /// The first of them by value, made when somebody read what nobody wrote. Never iterated: its
-    /// order is nobody's.
+    /// The first failed write of each value, built on the first read of an unwritten value. Never
+    /// iterated.
     first_refused: OnceLock<FxHashMap<ValueId, Place>>,
-    /// The clusters that a compare-and-set writes, in the order of the file, with the value it
-    /// expects.
+    /// For each compare-and-set in file order, the cluster it writes and the value it expects.
     pub(super) cas: Vec<(u32, ValueId)>,
-    /// Failed compare-and-sets that only say what they did not see, and that value.
+    /// Failed compare-and-sets that report no value, each with its expected value.
     failed: Vec<(Place, ValueId)>,
-    /// For each cluster of a value that was replaced: the place in `cas` of what replaced it.
-    /// Filled when the chains are linked.
+    /// For each cluster whose value was replaced, the index in `cas` of the replacing operation.
+    /// Set by `link_chains`.
     pub(super) replaced_by: Links,
-    /// Per place of `cas`: an operation that proves that it happened. Filled when the chains are
-    /// linked.
+    /// For each entry of `cas`, an operation proving that it took effect. Set by `link_chains`.
     pub(super) shown_by: Vec<Option<Place>>,
-    /// The first cluster of each chain, as it is with the whole chain in it.
+    /// The index of each chain's first cluster, and the cluster that summarises the whole chain.
     pub(super) chains: Vec<(u32, Cluster)>,
     has_cas: bool,
-    /// Whether a value that was read has a second writer.
+    /// Whether a value that was read, or written by a compare-and-set, has a second writer.
     read_repeated: bool,
-    /// Further writes of repeated values, each a cluster of its own.
+    /// The additional writes of repeated values, each as its own cluster.
     further: Vec<Cluster>,
 }
 
 impl ByValue {
-    /// The clusters of the writes at `places`.
+    /// Creates a cluster for each write among the operations at `indices`.
     ///
     /// # Errors
-    /// With the reason, if an operation is none that a register knows.
+    /// Returns the reason if an operation is not a register operation.
     pub(super) fn of(facts: &Facts<'_>, places: &[u32]) -> Result<ByValue, String> {
         let (history, times) = (facts.history(), facts.times());
         let mut by_value = ByValue {
@@ -79,8 +77,8 @@ impl ByValue {
                     by_value.has_cas = true;
                     match by_value.add_write(times, Place::of(place), value) {
                         Some(cluster) => by_value.cas.push((cluster, expected)),
-                        // Written twice, once by a compare-and-set, which binds it to another
-                        // value: nothing can be set aside.
+                        // A compare-and-set links this repeated value to another, so nothing can be
+                        // set aside.
                         None => by_value.read_repeated = true,
                     }
                 }
@@ -104,7 +102,7 @@ impl ByValue {
         Ok(by_value)
     }
 
-    /// The new cluster, unless the value has one already.
+    /// Adds a write and returns its new cluster, or `None` if the value already has one.
     fn add_write(&mut self, times: &Times<'_>, write: Place, value: ValueId) -> Option<u32> {
         let new = self.clusters.len() as u32;
         let known = self.cluster_of.get_or_insert(value, new);
@@ -139,7 +137,7 @@ impl ByValue {
         cluster.add_read(times, read);
     }
 
-    /// What is wrong with seeing a value that nobody wrote.
+    /// Returns the certificate for a read of a value that was never successfully written.
     pub(super) fn unwritten(&self, times: &Times<'_>, read: Place, value: ValueId) -> Certificate {
         match self.first_refused.get_or_init(|| self.refused_by_value(times)).get(&value) {
             Some(&write) => Certificate::RefusedWriteRead { read, write },
@@ -158,7 +156,7 @@ impl ByValue {
             };
             Some((value?, Place::of(place)))
         };
-        // From the back, so that the first one stays.
+        // Iterate in reverse, so that the first write of each value wins.
         self.refused.iter().rev().filter_map(refused).collect()
     }
 
@@ -166,7 +164,7 @@ impl ByValue {
         self.has_cas || !self.failed.is_empty()
     }
 
-    /// Whether something was set aside that may decide.
+    /// Returns whether repeated values prevent the zones algorithm from proving the key valid.
     pub(super) fn is_undecided(&self) -> bool {
         let expects_repeated = |(_, expected): &(Place, ValueId)| {
             let cluster = self.cluster_of.get(*expected);
@@ -175,12 +173,12 @@ impl ByValue {
         self.read_repeated || self.failed.iter().any(expects_repeated)
     }
 
-    /// The failed compare-and-sets that may be right; of the others, which certainly found what
-    /// they expected, the proofs.
+    /// Offers a certificate for each failed compare-and-set that must have found its expected
+    /// value, and returns the others.
     ///
-    /// The value was there throughout if an operation that found or left it returned before the
-    /// attempt began, and one that found it began after the attempt had returned: a value that is
-    /// written once does not come back.
+    /// The value was held throughout if an operation that wrote or observed it returned before the
+    /// attempt began, and one that observed it began after the attempt returned. A value written
+    /// once never recurs.
     pub(super) fn failed_certainly(
         &self,
         times: &Times<'_>,
@@ -203,7 +201,7 @@ impl ByValue {
         open
     }
 
-    /// What proves that a failed compare-and-set had what it expected before it.
+    /// Returns a certificate if the register provably held `expected` throughout the failed `cas`.
     fn found_expected(
         &self,
         times: &Times<'_>,
@@ -232,11 +230,11 @@ impl ByValue {
         )
     }
 
-    /// Those that happened, and the writes of those that need not have. Where chains were linked,
-    /// only their heads are left.
+    /// Returns the clusters that took effect, each chain merged into its head, and the writes that
+    /// need not have.
     pub(super) fn into_clusters(self) -> (Vec<Cluster>, Vec<Place>) {
         let mut clusters = self.clusters;
-        // What a compare-and-set replaced was there, whoever read it.
+        // A value that a compare-and-set replaced was present, even if no read observed it.
         let is_unread = |(place, cluster): &(u32, &Cluster)| {
             !cluster.happened() && self.replaced_by.get(*place).is_none()
         };

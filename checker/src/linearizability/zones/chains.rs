@@ -1,4 +1,5 @@
-//! Compare-and-sets link clusters to chains; a chain becomes one cluster.
+//! Links value clusters into chains through their compare-and-sets, and merges each chain into one
+//! cluster.
 
 use rustc_hash::FxHashMap;
 
@@ -6,8 +7,8 @@ use super::by_value::{ByValue, Repeated};
 use super::{Best, Certificate, Cluster, Place, Times};
 use crate::history::values::ValueId;
 
-/// For clusters, by their place: another number, or none. An array, because nearly every cluster of
-/// a history with compare-and-sets has one.
+/// An optional index per cluster. Stored as an array, because with compare-and-sets nearly every
+/// cluster has one.
 #[derive(Default)]
 pub(super) struct Links(Vec<u32>);
 
@@ -27,16 +28,16 @@ impl Links {
     }
 }
 
-/// The compare-and-sets of each chain, in their order.
+/// The compare-and-sets of each chain, in chain order.
 #[derive(Default)]
 pub(in super::super) struct Chains {
-    /// Where each chain begins and ends in `places`, by its first write. Never iterated.
+    /// Each chain's range in `operations`, keyed by its first write. Never iterated.
     bounds: FxHashMap<Place, (u32, u32)>,
     places: Vec<Place>,
 }
 
 impl Chains {
-    /// The compare-and-sets that follow this write; none if it begins no chain.
+    /// Returns the compare-and-sets of the chain that starts with `write`, if any.
     pub(in super::super) fn of(&self, write: Place) -> &[Place] {
         let bounds = self.bounds.get(&write);
         bounds.map_or(&[], |&(begin, end)| &self.places[begin as usize..end as usize])
@@ -44,12 +45,12 @@ impl Chains {
 }
 
 impl ByValue {
-    /// Puts every chain into the cluster of its first write, and offers what contradicts the order
-    /// within a chain. Returns the compare-and-sets of each chain by its first write. The clusters
-    /// in the chains behind the first happen no more by themselves.
+    /// Merges each chain into the cluster of its first write, and offers a certificate for any
+    /// conflict within a chain. Returns the compare-and-sets of each chain. The later clusters of a
+    /// chain no longer count separately.
     ///
     /// # Errors
-    /// If a compare-and-set that happened found a value with two writers.
+    /// If a compare-and-set that took effect expected a value with two writers.
     pub(super) fn link(&mut self, times: &Times<'_>, best: &mut Best) -> Result<Chains, Repeated> {
         let mut cas_of = Links::for_clusters(self.clusters.len());
         for (cas, &(cluster, _)) in (0..).zip(&self.cas) {
@@ -80,7 +81,7 @@ impl ByValue {
         Ok(chains)
     }
 
-    /// For each compare-and-set of unknown outcome that happened: an operation that proves it.
+    /// Maps each indeterminate compare-and-set that took effect to an operation proving it.
     pub(super) fn shown(&self) -> FxHashMap<Place, Place> {
         let shown = self.cas.iter().zip(&self.shown_by).filter_map(|(&(cluster, _), &shown_by)| {
             let write = self.clusters[cluster as usize].write;
@@ -89,8 +90,8 @@ impl ByValue {
         shown.collect()
     }
 
-    /// Finds out which compare-and-sets happened, and links each to the value it found. Whether
-    /// every link was made.
+    /// Determines which compare-and-sets took effect, and links each to the value it replaced.
+    /// Returns whether every link was made.
     fn link_applied(
         &mut self,
         times: &Times<'_>,
@@ -109,8 +110,8 @@ impl ByValue {
                 work.push(cas as u32);
             }
         }
-        // Taken from the front of the file, so that of two which replaced the same value the later
-        // one is the surprise.
+        // Work in file order, so that of two that replaced the same value the later is reported as
+        // the conflict.
         let mut next = 0;
         while let Some(&cas) = work.get(next) {
             next += 1;
@@ -142,7 +143,7 @@ impl ByValue {
         Ok(complete)
     }
 
-    /// The chain that begins with `head`: its compare-and-sets are added to `chain`, all of it is
+    /// Follows the chain from `head`, appending its compare-and-sets to `chain`, and returns it as
     /// one cluster.
     fn chain(
         &self,
@@ -159,7 +160,7 @@ impl ByValue {
             let cluster = &self.clusters[at as usize];
             reached[cas as usize] = true;
             chain.push(cluster.write);
-            // Whatever found or left this value comes after everything before it in the chain.
+            // Every operation on this value must follow all earlier operations of the chain.
             if cluster.first_ns < all.last_ns {
                 let (first, then) = (all.last, cluster.first);
                 best.offer(times, Certificate::AgainstChain { first, then });

@@ -1,21 +1,21 @@
-//! The same store for replays: a text grows where it is, where a [`Kv`] makes a new one for each
-//! append.
+//! Defines a variant of [`KvModel`] for replays, which appends to strings in place instead of
+//! copying them.
 
 use std::collections::BTreeMap;
 
 use super::{Kv, KvOp};
 use crate::model::{Call, Foreign, Model, RegisterOp, Touches, Value};
 
-/// [`Kv`] with states that change in place.
+/// A [`KvModel`] whose state is updated in place.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct KvInPlace;
 
-/// What a key holds, if it is not null.
+/// The non-null value of a key, in a form that supports cheap appends.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum Held {
-    /// A text as canonical JSON, without the quote at its end.
+    /// A string as canonical JSON, without its closing quote.
     Text(String),
-    /// Anything else.
+    /// Any value that is not a string.
     Other(Value),
 }
 
@@ -39,7 +39,7 @@ impl Held {
         }
     }
 
-    /// Whether `text` can be appended, after doing so.
+    /// Appends `text`, or returns `false` if the current value is neither a string nor null.
     fn append(held: &mut Option<Held>, text: &str) -> bool {
         let Value::Json(json) = Value::of_text(text) else { return false };
         match held {

@@ -1,28 +1,27 @@
-//! The first breach that can be told while nodes still write: what no line that is still to come
-//! takes back.
+//! Reports the first violation during a live run that no later trace line can refute.
 //!
-//! Left to the end of the run is all that rests on a silence, since the missing line may be on its
-//! way, and all that asks for progress, since a machine that was held up cannot judge it. Where
-//! clocks disagree nothing is told: [`RaftRules::settle`] itself rests on them.
+//! Violations inferred from a missing event wait until the end of the run, because the line may
+//! still arrive. So do liveness violations, which a stalled machine could cause. Nothing is
+//! reported if the clocks disagree, because [`RaftRules::check_until`] relies on them.
 
 use super::RaftRules;
 use super::breach::{Breach, Rule};
 use crate::trace::Conditions;
 
-/// A rule that is broken for good.
+/// A definite violation of a Raft rule, found while the nodes are still running.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Alarm {
-    /// `trace T4`, as [`Violation::rule`](crate::trace::Violation::rule) at the end.
+    /// The rule's identifier, such as `trace T4`, as in the final report.
     pub rule: &'static str,
-    /// What is broken: one sentence, lower case, without a full stop. Names in it stand as they
-    /// came.
+    /// Description of the violation: one sentence, lower case, without a full stop. Names in it are
+    /// not escaped.
     pub message: String,
-    /// When the last of the events that show it happened, in nanoseconds of the monotonic clock.
+    /// Monotonic time of the last event in the evidence.
     pub mono_ns: u64,
 }
 
 impl RaftRules {
-    /// The breach found first, if one was found that holds whatever the nodes write from now on.
+    /// Returns the first violation that no later trace line can refute, if any.
     pub fn alarm(&self) -> Option<Alarm> {
         let breach = self.machine.breaches.all().iter().find(|breach| is_final(breach))?;
         if !self.doubts(&Conditions::default()).is_empty() {

@@ -1,50 +1,50 @@
-//! T14: a cluster sends and appends a small multiple of what its work needs.
+//! Rule T14: the number of messages and appends stays within a small multiple of the useful work.
 //!
-//! Source: evidence-fuzzing §4.3, reading 7: a bug that truncated too much raised messages from
-//! 20,000 to 700,000 per run. Two measures, both far above what any healthy node does, under any
-//! storm:
+//! The rule targets bugs such as excessive truncation, which in one reported case raised the
+//! messages per run from 20,000 to 700,000 (evidence-fuzzing §4.3, reading 7). Both limits are far
+//! above what a healthy node reaches under any faults:
 //!
-//! - **Appends.** Each entry that exists anywhere is appended once per node and life; truncations,
-//!   by which a deposed leader's tail is replaced, add a few. A node whose appends in one life
-//!   exceed [`APPENDS_FACTOR`] times all entries that were ever seen, plus [`APPENDS_FREE`],
-//!   appends the same entries over and over. A long absence or a slow disk changes nothing in this.
-//! - **Messages.** Per peer a healthy node sends, for each entry, read and answer in the cluster,
-//!   at most an append, its acknowledgement, a commit notice, a read's heartbeat and its reply:
-//!   five; and per heartbeat interval as many again. A node above [`MESSAGES_FACTOR`] times one per
-//!   peer and unit of work, in [`WINDOWS`] windows in a row, floods. A burst (the catch-up after a
-//!   heal, a snapshot in pieces) is shorter.
+//! - **Appends.** A node appends each entry once per incarnation, plus a few when a deposed
+//!   leader's tail is replaced. The limit per incarnation is [`APPENDS_FACTOR`] times the number of
+//!   distinct entries, plus [`APPENDS_ALLOWANCE`]. Long downtime or a slow disk does not affect the
+//!   count.
+//! - **Messages.** For each entry, read, response and heartbeat interval, a healthy node sends a
+//!   peer at most five messages: an append, its acknowledgement, a commit notice, a read heartbeat
+//!   and its reply. The limit is [`MESSAGES_FACTOR`] per peer and unit of work, exceeded in
+//!   [`CONSECUTIVE_WINDOWS`] windows in a row. Legitimate bursts, such as catch-up after a heal or
+//!   a chunked snapshot, are shorter.
 
 use super::breach::{Breaches, Node, Rule, Sight};
 use super::scene::Scene;
 
-/// Ten times what a node may need to append, and twice that for tails that were replaced.
+/// Appends allowed per distinct entry: a margin of ten, doubled for replaced log tails.
 const APPENDS_FACTOR: u64 = 20;
 
-/// Entries that cost nothing: a cluster that has just begun.
+/// Appends that are always allowed, so that a new cluster does not exceed the limit.
 const APPENDS_FREE: u64 = 10_000;
 
-/// Five messages per unit of work and peer are healthy; ten times that is not.
+/// Messages allowed per peer and unit of work: ten times what a healthy node sends.
 const MESSAGES_FACTOR: u64 = 50;
 
-/// Messages per window and peer that cost nothing: a snapshot in pieces, elections.
+/// Messages per window and peer that are always allowed, for snapshot chunks and elections.
 const MESSAGES_FREE: u64 = 2_000;
 
-/// Windows in a row, of about a second each.
+/// Number of consecutive windows (about a second each) over the limit that make a violation.
 const WINDOWS: u32 = 5;
 
-/// Counts of all work in the cluster, and each node's last window.
+/// State of rule T14: the cluster's total work and each node's message rate.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Amplification {
-    /// Entries seen for the first time.
+    /// Number of distinct log entries seen.
     pub(super) n_entries: u64,
-    /// Reads and answers.
+    /// Number of reads and client responses.
     pub(super) n_answers: u64,
     windows: Vec<Window>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Window {
-    /// What the node said last; `None` at the begin of a life.
+    /// The node's previous health report; `None` at the start of an incarnation.
     last: Option<Last>,
     n_above: u32,
 }
@@ -58,17 +58,16 @@ struct Last {
 }
 
 impl Amplification {
-    /// Of so many nodes.
     pub(super) fn of(n_nodes: usize) -> Amplification {
         Amplification { windows: vec![Window::default(); n_nodes], ..Amplification::default() }
     }
 
-    /// A new life counts from zero.
+    /// Resets a node's window, because its counters restart in each incarnation.
     pub(super) fn start(&mut self, node: Node) {
         self.windows[node] = Window::default();
     }
 
-    /// A node says what it sent and appended in this life.
+    /// Checks a health report: the node's message and append totals in this incarnation.
     pub(super) fn health(
         &mut self,
         scene: Scene<'_>,

@@ -1,9 +1,8 @@
-//! T19: what is applied was asked for.
+//! Rule T19: every applied entry originates from the leader of its term.
 //!
-//! Clients' commands enter a log at one place only: at the leader of the entry's term. Everybody
-//! else has an entry from there, so the leader's `append` comes before all others. What a restarted
-//! node finds in its log may be an entry whose line died with its former life; nobody is accused
-//! for it.
+//! Client commands enter the log only at the leader, so the leader's `append` precedes all others.
+//! An entry that a restarted node recovers from its log is exempt, because its trace line may have
+//! been lost in the crash.
 
 use super::breach::{Breaches, Rule};
 use super::event::{Apply, Role, Term};
@@ -12,12 +11,12 @@ use super::scene::Scene;
 use super::slots::Slots;
 use super::tell::entry;
 
-/// Whether a node that appends an entry of this term may be where it began.
+/// Returns whether `node` may legitimately be the first to append an entry of `term`.
 pub(super) fn may_begin(node: &NodeState, term: Term) -> bool {
     node.replay.is_some() || (node.role == Role::Leader && node.hard.0 == term)
 }
 
-/// An entry is applied, and by no node before.
+/// Checks the origin of an entry when it is first applied on any node.
 pub(super) fn first_apply(scene: Scene<'_>, apply: &Apply, slots: &Slots, breaches: &mut Breaches) {
     let slot = slots.get(apply.index);
     let Some(seen) = slot.and_then(|slot| slot.seen(apply.term_at)).filter(|seen| !seen.is_asked)

@@ -1,12 +1,12 @@
-//! The rules by name, and the breaches of them: the first of each rule is kept with its evidence,
-//! the others are counted.
+//! Names the Raft rules and collects their violations. The first violations of each rule are kept
+//! with their evidence, and repeats are only counted.
 
 use super::neighbours::Around;
 
-/// A node's place among the nodes, by name.
+/// Index of a node in the list of nodes, which is sorted by name.
 pub(super) type Node = usize;
 
-/// A set of nodes, one bit each.
+/// A set of nodes as a bitmask.
 pub(super) type Nodes = u64;
 
 /// The rules on Raft traces (evidence-fuzzing §5.2 of the design notes).
@@ -34,7 +34,7 @@ pub(super) enum Rule {
 }
 
 impl Rule {
-    /// The name in a finding.
+    /// Returns the rule's identifier in findings, such as `trace T1`.
     pub(super) fn id(self) -> &'static str {
         match self {
             Rule::ElectionSafety => "trace T1",
@@ -59,7 +59,7 @@ impl Rule {
         }
     }
 
-    /// What it asks, in one sentence with its name.
+    /// Returns the rule's name and a one-sentence statement of it.
     pub(super) fn sentence(self) -> &'static str {
         match self {
             Rule::ElectionSafety => {
@@ -136,7 +136,7 @@ impl Rule {
     }
 }
 
-/// Where an event stands.
+/// A reference to a trace event: its node, line number and time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Sight {
     pub(super) node: u8,
@@ -144,7 +144,7 @@ pub(super) struct Sight {
     pub(super) mono_ns: u64,
 }
 
-/// An event as evidence: where, and what in words.
+/// A trace event with a description, cited as evidence for a violation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Fact {
     pub(super) sight: Sight,
@@ -152,61 +152,61 @@ pub(super) struct Fact {
 }
 
 impl Sight {
-    /// This event, in these words.
+    /// Returns this event as evidence, described by `text`.
     pub(super) fn says(self, text: impl Into<String>) -> Fact {
         let text = text.into();
         Fact { sight: self, text }
     }
 }
 
-/// What a breach rests on besides the events that it names.
+/// Assumptions about the traces that a violation depends on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Rests {
-    /// Nodes from whose silence it follows: it holds only if their traces are whole.
+    /// Nodes whose traces must be complete, because the violation relies on a missing event.
     pub(super) absent: Nodes,
-    /// Nodes whose clocks were compared: it holds only if they agree.
+    /// Nodes whose clocks must agree, because the violation compares their times.
     pub(super) timed: Nodes,
 }
 
-/// One rule broken.
+/// A recorded violation of a Raft trace rule.
 #[derive(Debug, Clone)]
 pub(super) struct Breach {
     pub(super) rule: Rule,
-    /// One sentence, lower case, without a full stop.
+    /// Description of the violation: one sentence, lower case, without a full stop.
     pub(super) message: String,
     pub(super) facts: Vec<Fact>,
     pub(super) rests: Rests,
     pub(super) around: Around,
-    /// How often this rule was broken on the same ground, this time included.
+    /// Total number of violations of this rule under the same assumptions.
     pub(super) n_all: u64,
 }
 
-/// Most breaches kept of one rule: they differ in what they rest on.
+/// Maximum number of violations kept per rule, each with different assumptions.
 const KEPT_MAX: usize = 8;
 
-/// What all rules found so far.
+/// Collector for the violations of all Raft rules.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Breaches {
     kept: Vec<Breach>,
-    /// Places of breaches whose neighbourhood is still to be taken.
+    /// Number of violations at the end of `kept` whose nearby events are not captured yet.
     pub(super) n_new: usize,
 }
 
-/// A sentence and its evidence.
+/// A violation's message and evidence.
 pub(super) type Told = (String, Vec<Fact>);
 
 impl Breaches {
-    /// A breach that this moment makes certain.
+    /// Records an unconditional violation. `describe` runs only if the violation is kept.
     pub(super) fn add(&mut self, rule: Rule, tell: impl FnOnce() -> Told) {
         self.add_resting(rule, Rests::default(), tell);
     }
 
-    /// A breach that holds if the traces of these nodes are whole.
+    /// Records a violation that is valid only if the traces of `nodes` are complete.
     pub(super) fn add_absent(&mut self, rule: Rule, absent: Nodes, tell: impl FnOnce() -> Told) {
         self.add_resting(rule, Rests { absent, timed: 0 }, tell);
     }
 
-    /// A breach that holds if what it rests on does.
+    /// Records a violation that is valid only under `assumptions`.
     pub(super) fn add_resting(&mut self, rule: Rule, rests: Rests, tell: impl FnOnce() -> Told) {
         if let Some(known) =
             self.kept.iter_mut().find(|breach| breach.rule == rule && breach.rests == rests)
@@ -222,19 +222,18 @@ impl Breaches {
         self.n_new += 1;
     }
 
-    /// The breaches added since the last call.
+    /// Returns the violations added since the previous call.
     pub(super) fn take_new(&mut self) -> &mut [Breach] {
         let n_new = std::mem::take(&mut self.n_new);
         let begin = self.kept.len() - n_new;
         &mut self.kept[begin..]
     }
 
-    /// All that are kept, in the order in which they were found.
+    /// Returns the kept violations in the order in which they were found.
     pub(super) fn all(&self) -> &[Breach] {
         &self.kept
     }
 
-    /// All that are kept, to add to what is around them.
     pub(super) fn all_mut(&mut self) -> &mut [Breach] {
         &mut self.kept
     }

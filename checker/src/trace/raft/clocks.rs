@@ -1,17 +1,16 @@
-//! Whether the nodes' clocks can be compared: rules that ask for time may only do so while they
-//! can.
+//! Detects whether the nodes' clocks are comparable, which rules that compare times require.
 //!
-//! All nodes of a run read the host's CLOCK_MONOTONIC. A file from elsewhere, a wrong
-//! `mono_offset_ns` or a clock that a fault moved shows itself: a clock that goes back within a
-//! life, or a message that comes before it was sent.
+//! All nodes of a run read the host's CLOCK_MONOTONIC. A trace from another host, a wrong
+//! `mono_offset_ns` or a clock fault shows up as a clock that goes backwards within an incarnation,
+//! or as a message that is received before it was sent.
 
 use super::breach::{Node, Sight};
 use super::letters::{LetterId, Sent};
 
-/// How many messages of each node are remembered: those under way are far fewer.
+/// Number of send times remembered per node, far more than can be in flight.
 const SENT_MAX: usize = 1_024;
 
-/// All nodes' clocks.
+/// Tracks which nodes have clocks that can be compared.
 #[derive(Debug, Clone)]
 pub(super) struct Clocks {
     nodes: Vec<Clock>,
@@ -20,23 +19,22 @@ pub(super) struct Clocks {
 #[derive(Debug, Clone, Default)]
 struct Clock {
     last_ns: u64,
-    /// Why it cannot be trusted.
+    /// The reason why the clock is unreliable, if it is.
     doubt: Option<String>,
     sent: Sent<SENT_MAX>,
 }
 
 impl Clocks {
-    /// Of so many nodes.
     pub(super) fn of(n_nodes: usize) -> Clocks {
         Clocks { nodes: vec![Clock::default(); n_nodes] }
     }
 
-    /// A new life may have another offset.
+    /// Forgets a node's last clock reading, because a new incarnation may have another offset.
     pub(super) fn start(&mut self, node: Node) {
         self.nodes[node].last_ns = 0;
     }
 
-    /// An event of a node.
+    /// Marks the node's clock as unreliable if this event is earlier than the previous one.
     pub(super) fn event(&mut self, sight: Sight) {
         let clock = &mut self.nodes[usize::from(sight.node)];
         if sight.mono_ns < clock.last_ns && clock.doubt.is_none() {
@@ -49,13 +47,14 @@ impl Clocks {
         clock.last_ns = sight.mono_ns;
     }
 
-    /// A message leaves.
+    /// Records the time at which a message was sent.
     pub(super) fn sent(&mut self, sight: Sight, incarnation: u64, stamp: u64) {
         let sent = &mut self.nodes[usize::from(sight.node)].sent;
         sent.add((incarnation, stamp), sight.mono_ns);
     }
 
-    /// A message comes. `from` and `to` are names for the doubt.
+    /// Marks both clocks as unreliable if the message arrived before it was sent. The names in
+    /// `from` and `to` are used in the explanation.
     pub(super) fn received(&mut self, sight: Sight, from: (Node, &str), to: &str, id: LetterId) {
         let Some(sent_ns) = self.nodes[from.0].sent.left_ns(id) else {
             return;
@@ -77,18 +76,18 @@ impl Clocks {
         }
     }
 
-    /// Whether the first moment is certainly later than the second.
+    /// Returns whether event `one` is certainly later than event `other`.
     pub(super) fn is_later(&self, one: Sight, other: Sight) -> bool {
         one.mono_ns > other.mono_ns && self.are_sound(one.node, other.node)
     }
 
-    /// Whether two nodes' clocks can be compared.
+    /// Returns whether the clocks of two nodes can be compared.
     pub(super) fn are_sound(&self, one: u8, other: u8) -> bool {
         one == other
             || [one, other].iter().all(|node| self.nodes[usize::from(*node)].doubt.is_none())
     }
 
-    /// Nodes whose clocks cannot be trusted, with the reason.
+    /// Returns each node whose clock is unreliable, with the reason.
     pub(super) fn doubts(&self) -> impl Iterator<Item = (Node, &str)> {
         let nodes = self.nodes.iter().enumerate();
         nodes.filter_map(|(node, clock)| Some((node, clock.doubt.as_deref()?)))

@@ -1,11 +1,9 @@
-//! T8, T9: what may be committed, and what must be durable for it.
+//! Rules T8 and T9: a leader commits only entries of its own term that are durable on a majority.
 //!
-//! **Why time may be asked here.** An acknowledgement that a leader counts was sent after the
-//! entry's fsync had returned, and the `fsync` event is stamped in between, on the same host's
-//! CLOCK_MONOTONIC as the leader's `commit`. So in a correct run the fsync's stamp is not above the
-//! commit's, whatever else the nodes did; a later one is no cause. This holds as long as messages
-//! run forward on that clock, which `clocks` watches: where they do not, only the order of causes
-//! is asked.
+//! **Why comparing clocks is sound.** A follower sends its acknowledgement after fsync returns, and
+//! timestamps the `fsync` event in between, on the same CLOCK_MONOTONIC as the leader's `commit`.
+//! In a correct run, the fsync is therefore never later than the commit. If `clocks` finds that the
+//! clocks disagree, only the causal order is checked.
 
 use super::breach::{Breaches, Fact, Nodes, Rests, Rule, Sight};
 use super::clocks::Clocks;
@@ -15,23 +13,23 @@ use super::scene::{Missing, Scene, bit};
 use super::slots::{Committed, Slots};
 use super::tell::entry;
 
-/// What was counted so far.
+/// State of rules T8 and T9: how far leaders have committed.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Commits {
-    /// The highest index that any leader counted, or that a node knew to be committed when it
-    /// began.
+    /// The highest index that any leader committed, or that a node knew to be committed at
+    /// start-up.
     upto: Index,
-    /// Up to where the slots know which entry was counted.
+    /// The highest index whose committed entry is recorded in the slots.
     filled: Index,
 }
 
 impl Commits {
-    /// What a node knows at its start was counted in a former life, or before the traces begin.
+    /// Records a node's commit index at start-up, which may predate the traces.
     pub(super) fn start(&mut self, commit: Index) {
         self.upto = self.upto.max(commit);
     }
 
-    /// A leader counted acknowledgements. Says whether it may have.
+    /// Checks a commit that a leader made by counting replicas. Returns whether it satisfies T8.
     pub(super) fn count(
         &mut self,
         scene: Scene<'_>,
@@ -47,7 +45,7 @@ impl Commits {
         is_own
     }
 
-    /// T9: durable on a majority of each set of voters that decides now.
+    /// T9: checks that the entry is durable on a majority of each current voter set.
     fn majority(
         &self,
         scene: Scene<'_>,
@@ -78,10 +76,11 @@ impl Commits {
         });
     }
 
-    /// Notes for each index which entry the leader counted.
+    /// Records in `slots` which entry the leader committed at each index up to `to`.
     fn fill(&mut self, scene: Scene<'_>, to: Index, term: Term, slots: &mut Slots) {
         let log = &scene.me().log;
-        // What it has forgotten was committed before. A hostile index is bounded by the log.
+        // Compacted entries were committed earlier. The log's end bounds the loop if `to` is
+        // corrupt.
         let begin = self.filled.max(log.base_index());
         for index in begin + 1..=to.min(log.last_index()) {
             let (Some(term_at), Some(slot)) = (log.term_at(index), slots.at(index)) else {
@@ -97,7 +96,7 @@ impl Commits {
         self.filled = self.filled.max(to.min(log.last_index()));
     }
 
-    /// What a follower holds committed, some leader counted before.
+    /// Checks that a follower's commit index does not exceed what any leader has committed.
     pub(super) fn learned(
         &self,
         scene: Scene<'_>,
@@ -119,7 +118,7 @@ impl Commits {
         });
     }
 
-    /// What is answered `ok` was counted before.
+    /// Checks that an entry acknowledged to a client was committed by a leader.
     pub(super) fn answered(
         &self,
         scene: Scene<'_>,
@@ -142,8 +141,8 @@ impl Commits {
     }
 }
 
-/// T8. By counting, older terms' entries are committed only together with one of the leader's own
-/// (Raft §5.4.2, Figure 8).
+/// T8: checks that only a leader commits by counting replicas, and only an entry of its own term
+/// (Raft §5.4.2, Figure 8). Returns whether the rule holds.
 fn own_term(
     scene: Scene<'_>,
     to: Index,
@@ -178,7 +177,7 @@ fn own_term(
     false
 }
 
-/// Whether a node had this entry durable before the present moment. Yes, if it cannot be known.
+/// Returns whether the entry was durable on `node` before the current event; true if unknown.
 fn is_durable(
     scene: Scene<'_>,
     node: &NodeState,
@@ -195,13 +194,13 @@ fn is_durable(
     durable_since(node, index, term).is_some_and(|at| !clocks.is_later(at, scene.sight))
 }
 
-/// The moment at which an entry was first durable on a node, of what was seen so far.
+/// Returns the event at which the entry first became durable on `node`, if seen so far.
 fn durable_since(node: &NodeState, index: Index, term: Term) -> Option<Sight> {
     let mark = node.durable.since(index)?;
     (node.log.term_at(index) == Some(term)).then_some(mark.sight)
 }
 
-/// Whose clocks decided that these nodes do not count.
+/// Returns the nodes whose clocks were compared to conclude that an fsync on `absent` was too late.
 fn timed(scene: Scene<'_>, index: Index, term: Term, absent: Nodes) -> Nodes {
     let late = |node: &usize| {
         absent & bit(*node) != 0 && durable_since(&scene.nodes[*node], index, term).is_some()
@@ -215,8 +214,7 @@ fn durable_fact(node: &NodeState, index: Index) -> Option<Fact> {
     Some(mark.sight.says(format!("durable up to {}", entry(mark.upto, mark.term_at))))
 }
 
-/// T9 across a restart: what was durable is found again. Asked when the node has told all that it
-/// found.
+/// T9: checks that durable entries survive a restart. Call it when the node's log replay has ended.
 pub(super) fn found_again(scene: Scene<'_>, began: Sight, breaches: &mut Breaches) {
     let me = scene.me();
     let Some(owed) = me.replay.and_then(|replay| replay.owed) else {

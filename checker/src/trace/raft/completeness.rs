@@ -1,9 +1,9 @@
-//! T7: every leader has what was committed in lower terms.
+//! Rule T7, leader completeness: a leader has every entry committed in lower terms.
 //!
-//! "In lower terms" is the point: a candidate that was paused can win a stale term late, when
-//! entries of higher terms are committed long since, and owes nothing to them (evidence-fuzzing
-//! §5.2, the false-alarm lesson). Leaders and commits may come in any order: each is compared with
-//! all of the other kind that were seen before.
+//! Only lower terms count. A paused candidate can win a stale term late, long after entries of
+//! higher terms were committed, and need not have those (evidence-fuzzing §5.2, the false-alarm
+//! lesson). Elections and commits may arrive in any order, so each is compared with all earlier
+//! events of the other kind.
 
 use std::collections::BTreeMap;
 
@@ -14,10 +14,10 @@ use super::names::NameId;
 use super::scene::Scene;
 use super::tell::entry;
 
-/// Most terms kept: the lowest go first.
+/// Maximum number of terms kept. The lowest are evicted first.
 const TERMS_MAX: usize = 1 << 12;
 
-/// Leaders with their logs at their election, and how far each term's leader counted.
+/// State of rule T7: each term's leader with its log at election, and its highest commit.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Completeness {
     elected: BTreeMap<Term, Elected>,
@@ -32,13 +32,13 @@ struct Elected {
 }
 
 impl Completeness {
-    /// A node leads a term.
+    /// Checks that a new leader of `term` has the entries committed in lower terms.
     pub(super) fn leader(&mut self, scene: Scene<'_>, term: Term, breaches: &mut Breaches) {
         let me = scene.me();
         let Some(member) = me.member() else { return };
         let elected = Elected { member, log: me.log.outline(), sight: scene.sight };
-        // Each lower term's highest index stands for all below it: a log that has it has those too,
-        // by T4.
+        // Each term's highest committed index is enough: by T4, a log with that entry has all
+        // earlier ones.
         for (counted_in, (index, at)) in self.counted.range(..term) {
             compare(scene, term, &elected, (*counted_in, *index, *at), breaches);
         }
@@ -48,7 +48,7 @@ impl Completeness {
         }
     }
 
-    /// A leader counted an entry of its term.
+    /// Checks that the known leaders of higher terms have the entry committed at `index` in `term`.
     pub(super) fn counted(
         &mut self,
         scene: Scene<'_>,
@@ -77,7 +77,7 @@ fn compare(
     breaches: &mut Breaches,
 ) {
     let has = match elected.log.at(index) {
-        // By T8 what a leader counts is of its own term.
+        // By T8, the committed entry belongs to the term in which it was committed.
         Outlined::Term(own) if own == counted_in => return,
         Outlined::Below => return,
         Outlined::Term(own) => format!("has {}", entry(index, own)),

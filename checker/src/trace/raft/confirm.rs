@@ -1,18 +1,16 @@
-//! T16: a leader answers a read only after a majority has said that it still leads.
+//! Rule T16: a leader serves a read only after a majority has confirmed its leadership.
 //!
-//! By read index (Ongaro 2014, §6.4): each of a majority said something in the leader's term after
-//! the read had come. By lease: it did so at most one election timeout before the read came, and
-//! the leader has not offered its place to another one in this term, after which an election may
-//! come at any moment.
+//! For ReadIndex (Ongaro 2014, §6.4), a majority must send a message in the leader's term after the
+//! read arrived. For a lease read, those messages may precede the read by up to one election
+//! timeout. The leader must also not have started a leadership transfer in this term, because an
+//! election can then happen at any moment.
 //!
-//! **Why no time is compared between nodes.** "After the read had come" means after a message of
-//! the leader that left later than the read came, both by the leader's own clock. Who sends a
-//! message after such a one came to it had not moved to a higher term before the read began; so no
-//! majority had, and whatever was answered then was answered by this leader or before it. Which
-//! message came before which is known by their ids. Whatever is forgotten for want of room counts
-//! as said.
+//! **No clocks are compared between nodes.** A confirmation is "after the read" if the peer sent it
+//! after receiving a message that, by the leader's clock, left after the read arrived. That peer
+//! had not moved to a higher term when the read began, so no newer leader can have acknowledged
+//! anything by then. Message ids give the order. Confirmations evicted from memory count as given.
 //!
-//! A node that is no leader asks the leader for an index; what it answers then is T12's.
+//! A follower gets its read index from the leader; T12 checks those reads.
 
 use std::collections::VecDeque;
 
@@ -21,18 +19,18 @@ use super::event::{Basis, Config, Message, Role, Term};
 use super::letters::{LetterId, Sent, push};
 use super::scene::{Scene, bit};
 
-/// Messages of a node whose moments are remembered: those of about a second.
+/// Number of send times remembered per node, about one second's worth.
 const SENT_MAX: usize = 1 << 14;
 
-/// Changes of what a node knew of another that are remembered for messages under way.
+/// Maximum length of [`PeerExchange::received_at_send`], which covers the messages in flight.
 const CHANGES_MAX: usize = 1 << 12;
 
-/// Terms whose words are kept of a peer.
+/// Number of terms for which a peer's confirmations are kept.
 const TERMS_MAX: usize = 4;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// Who has heard what of whom, as far as reads ask.
+/// State of rule T16: the leadership confirmations that each node has received from its peers.
 #[derive(Debug, Clone)]
 pub(super) struct Confirmations {
     nodes: Vec<Sender>,
@@ -41,35 +39,36 @@ pub(super) struct Confirmations {
 #[derive(Debug, Clone, Default)]
 struct Sender {
     sent: Sent<SENT_MAX>,
-    /// In which term, and where, it last offered its place to another.
+    /// The term and event of the node's last leadership transfer (TimeoutNow).
     offered: Option<(Term, Sight)>,
     peers: Vec<Peer>,
 }
 
-/// What a node knows of another one, the peer.
+/// The messages that one node has exchanged with one peer.
 #[derive(Debug, Clone, Default)]
 struct Peer {
-    /// The last message that came from the peer.
+    /// The highest message id received from the peer.
     heard: Option<LetterId>,
-    /// From which message to the peer on `heard` was what it was; ascending in both.
+    /// Pairs of a message sent to the peer and `last_received` at that time, one per change. Both
+    /// components ascend.
     told: VecDeque<(LetterId, LetterId)>,
-    /// Its last word in each of its last terms; ascending. A higher term takes no word back: what
-    /// it said in an earlier one was true.
+    /// The peer's latest confirmation in each recent term, by ascending term. A higher term does
+    /// not invalidate earlier confirmations.
     said: VecDeque<Said>,
-    /// The highest term whose words are forgotten.
+    /// The highest term whose confirmation was evicted.
     forgotten: Option<Term>,
 }
 
-/// The peer's last word in a term.
+/// A message from a peer that shows which term the peer was in.
 #[derive(Debug, Clone, Copy)]
 struct Said {
     term: Term,
-    /// The last message that had come to the peer before.
+    /// The last message from this node that the peer had received when it sent the confirmation.
     after: Option<LetterId>,
     at: Sight,
 }
 
-/// A message, as it left and as it came.
+/// The id, type and term of a message in a `send` or `receive` event.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Letter {
     pub(super) id: LetterId,
@@ -77,24 +76,23 @@ pub(super) struct Letter {
     pub(super) term: Term,
 }
 
-/// A read about to be answered.
+/// A `read` event, reduced to the fields that T16 needs.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Read {
     pub(super) basis: Basis,
-    /// When it came, by the node's own clock.
+    /// Arrival time of the request, by the node's own clock.
     pub(super) begun_ns: u64,
     pub(super) term: Term,
 }
 
 impl Confirmations {
-    /// Among so many nodes.
     pub(super) fn of(n_nodes: usize) -> Confirmations {
         let peers = vec![Peer::default(); n_nodes];
         let sender = Sender { peers, ..Sender::default() };
         Confirmations { nodes: vec![sender; n_nodes] }
     }
 
-    /// A message leaves for a node, if it is one that is known.
+    /// Records a sent message. `to` is `None` if the recipient is not a traced node.
     pub(super) fn sent(&mut self, sight: Sight, to: Option<Node>, letter: Letter) {
         let me = &mut self.nodes[usize::from(sight.node)];
         me.sent.add(letter.id, sight.mono_ns);
@@ -111,7 +109,7 @@ impl Confirmations {
         }
     }
 
-    /// A message comes from a node.
+    /// Records a message received from node `from`.
     pub(super) fn received(&mut self, sight: Sight, from: Node, letter: Letter) {
         let Letter { id, message, term } = letter;
         let to = usize::from(sight.node);
@@ -122,20 +120,20 @@ impl Confirmations {
         let after = told.front().map(|(_, heard)| *heard);
         let peer = &mut self.nodes[to].peers[from];
         peer.heard = peer.heard.max(Some(id));
-        // The first two bear the term that would begin, not the one that the sender is in. Nobody
-        // is told by any of them that it leads.
+        // Pre-votes carry a prospective term, not the sender's own. None of the three confirms a
+        // leader.
         if !matches!(message, Message::PreVote | Message::PreVoteReply | Message::Vote) {
             peer.says(Said { term, after, at: sight });
         }
     }
 
-    /// A read is about to be answered.
+    /// Checks that a majority confirmed the leader for this ReadIndex or lease read.
     pub(super) fn read(&self, scene: Scene<'_>, read: Read, breaches: &mut Breaches) {
         let Some(start) = scene.me().start.as_ref().filter(|_| scene.me().role == Role::Leader)
         else {
             return;
         };
-        // A read that began after it ended is a clock's word that nobody can use.
+        // A read that starts after it ends has an unusable timestamp.
         if read.begun_ns > scene.sight.mono_ns {
             return;
         }
@@ -161,9 +159,8 @@ impl Confirmations {
                 || peer.forgotten >= Some(read.term)
                 || after.is_some_and(|after| me.left_ns(after) >= since_ns)
         };
-        // While a change is joint nobody is elected without a majority of the voters before it,
-        // whoever knows of the change and whoever does not: their words cover a read alone. The new
-        // ones may not have heard of it yet.
+        // During joint consensus, every election needs a majority of the old voters, so their
+        // confirmations suffice. The new voters may not know of the change yet.
         let config = &scene.me().config;
         let deciding = Config {
             voters: config.voters_old.as_ref().unwrap_or(&config.voters).clone(),
@@ -235,7 +232,7 @@ impl Peer {
 }
 
 impl Sender {
-    /// When this message left, or a moment after that if it is forgotten.
+    /// Returns the message's send time, or an upper bound on it if the message was evicted.
     fn left_ns(&self, id: LetterId) -> u64 {
         self.sent.first_from(id).map_or(u64::MAX, |(_, left_ns)| left_ns)
     }

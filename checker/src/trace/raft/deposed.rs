@@ -1,7 +1,7 @@
-//! T20: a leader that hears of a higher term leads no longer.
+//! Rule T20: a leader steps down when it learns of a higher term.
 //!
-//! Only answers to what it sent itself count: a request for a vote may be ignored while a leader is
-//! loyal to itself, and a pre-vote stands for a term that nobody has begun.
+//! Only replies to the leader's own messages count. A leader may ignore vote requests (leader
+//! stickiness), and a pre-vote carries a term that no node has started.
 
 use super::breach::{Breaches, Rule, Sight};
 use super::event::{Message, Role, Term};
@@ -9,10 +9,10 @@ use super::names::NameId;
 use super::node::NodeState;
 use super::scene::Scene;
 
-/// A higher term that a leader was told of, and where.
+/// A higher term that a leader learned of, and the event that delivered it.
 pub(super) type Overruled = (Term, Sight);
 
-/// The term that a message tells its receiver to leave its own for, if it does.
+/// Returns the message's term if the message obliges `receiver`, a leader, to step down.
 pub(super) fn overrules(
     receiver: &NodeState,
     sender: &NodeState,
@@ -20,12 +20,12 @@ pub(super) fn overrules(
 ) -> Option<Term> {
     let is_answer =
         matches!(message, Message::AppendReply | Message::HeartbeatReply | Message::SnapshotReply);
-    // A member of the past has no say: its messages are not read.
+    // Nodes ignore messages from a former member.
     let counts = sender.member() == Some(from);
     (is_answer && counts && receiver.role == Role::Leader && term > receiver.hard.0).then_some(term)
 }
 
-/// A message leaves: none of a leader's, in a term that it knows to be over.
+/// Checks that a node does not send a leader's message in a term that it knows is over.
 pub(super) fn send(scene: Scene<'_>, message: Message, term: Term, breaches: &mut Breaches) {
     let leads = matches!(message, Message::Append | Message::Heartbeat | Message::Snapshot);
     let Some((higher, at)) = scene.me().overruled.filter(|(higher, _)| leads && term < *higher)

@@ -1,4 +1,4 @@
-//! T1, T2: who voted for whom, and who led.
+//! Rules T1 (election safety) and T2 (one durable vote per term).
 
 use std::collections::BTreeMap;
 
@@ -7,11 +7,11 @@ use super::event::{Message, Start, Term};
 use super::names::NameId;
 use super::scene::Scene;
 
-/// Most votes kept: those of the lowest terms go first. A cluster of five would need 13,000
-/// elections to fill it.
+/// Maximum number of votes kept, enough for 13,000 elections among five nodes. The lowest terms are
+/// evicted first.
 const VOTES_MAX: usize = 1 << 16;
 
-/// Votes and leaders by term.
+/// State of rules T1 and T2: the votes and the leader of each term.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Election {
     votes: BTreeMap<(Term, NameId), (NameId, Sight)>,
@@ -19,7 +19,7 @@ pub(super) struct Election {
 }
 
 impl Election {
-    /// A term and vote are durable on this node.
+    /// Checks a newly persisted term and vote against the node's earlier votes.
     pub(super) fn hard(
         &mut self,
         scene: Scene<'_>,
@@ -39,7 +39,7 @@ impl Election {
         self.voted(scene, term, member, vote, breaches);
     }
 
-    /// What a node found on its disk must not be behind what it called durable.
+    /// Checks that a restarted node recovered the vote that it had persisted.
     pub(super) fn start(&mut self, scene: Scene<'_>, start: &Start, breaches: &mut Breaches) {
         let me = scene.me();
         if me.member() == Some(start.member)
@@ -93,7 +93,7 @@ impl Election {
         }
     }
 
-    /// A vote that is granted must be durable before it is.
+    /// Checks that a vote is durable before the reply that grants it is sent.
     pub(super) fn send(
         &self,
         scene: Scene<'_>,
@@ -125,7 +125,7 @@ impl Election {
         });
     }
 
-    /// A node leads a term.
+    /// Checks that a new leader is the only one in `term` and was elected by a majority.
     pub(super) fn leader(&mut self, scene: Scene<'_>, term: Term, breaches: &mut Breaches) {
         let Some(member) = scene.me().member() else { return };
         let (first, at) = *self.leaders.entry(term).or_insert((member, scene.sight));

@@ -1,375 +1,374 @@
-//! One event of a Raft node as the rules see it. Indexes count from 1, 0 is "nothing"; terms count
-//! from 0.
+//! The events of a Raft node's trace. Log indexes start at 1 (0 means no entry) and terms at 0.
 //!
-//! Public for whoever has a node's events as values, as a simulator has, and need not print and
-//! read them. `words` says which word of a trace means what.
+//! The types are public so that a simulator can pass events in memory instead of as JSON.
+//! `keywords` maps the strings in a trace to these types.
 
 use super::names::NameId;
 
-/// An index of the log.
+/// A 1-based Raft log index; 0 means no entry.
 pub type Index = u64;
 
-/// A term.
+/// A Raft term, starting at 0.
 pub type Term = u64;
 
-/// What stands on every line of a trace.
+/// The fields common to all events of a Raft trace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Told {
-    /// Which of the node's lives.
+    /// The node's incarnation, which increases with each restart.
     pub incarnation: u64,
-    /// The event's number within that life, from 0.
+    /// The event's sequence number within the incarnation, starting at 0.
     pub seq: u64,
-    /// The host's monotonic clock in ns, the node's own shift taken off.
+    /// Time on the host's monotonic clock, with the node's clock offset removed.
     pub mono_ns: u64,
-    /// The node's Lamport stamp.
+    /// The node's Lamport timestamp.
     pub lamport: u64,
 }
 
-/// One event of one node.
+/// An event in a Raft node's trace, with its line number and timestamps.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Event {
-    /// Its line in the file, counted from 1.
+    /// The 1-based line number in the trace file.
     pub(super) line: u32,
-    /// The host's monotonic clock in ns, the node's own shift taken off.
+    /// Time on the host's monotonic clock, with the node's clock offset removed.
     pub(super) mono_ns: u64,
-    /// Larger than that of every event of another node that it depends on.
+    /// Lamport timestamp, above that of every event of another node that happened before.
     pub(super) lamport: u64,
     pub(super) what: What,
 }
 
-/// What happened.
+/// The kind and payload of a Raft trace event.
 #[derive(Debug, Clone, PartialEq)]
 pub enum What {
-    /// The first event of a life.
+    /// The first event of an incarnation.
     Start(Box<Start>),
-    /// This term and vote are durable.
+    /// The node persisted its hard state: current term and vote.
     Hard {
-        /// The term.
+        /// The persisted term.
         term: Term,
-        /// The vote in that term.
+        /// The candidate voted for in that term, if any.
         vote: Option<NameId>,
     },
-    /// The node takes a role.
+    /// The node changed its role.
     Role {
-        /// The role.
+        /// The new role.
         role: Role,
-        /// The term.
+        /// The node's current term.
         term: Term,
-        /// The last entry of the log.
+        /// Index and term of the last log entry.
         last: (Index, Term),
     },
-    /// An entry is in the node's log, not yet durable unless it was found there at the start.
+    /// An entry was appended to the log. It is not durable yet, unless it is `replayed`.
     Append {
-        /// The index.
+        /// The entry's log index.
         index: Index,
-        /// The term.
+        /// The entry's term.
         term: Term,
         /// Hash of the entry's content.
         digest: u64,
-        /// Whether it changes the members.
+        /// Whether the entry is a configuration change.
         is_config: bool,
-        /// Whether it was found at the start.
+        /// Whether the entry was recovered from disk at start-up.
         replayed: bool,
     },
-    /// Entries from here on were removed; `term` is the node's present one.
+    /// A suffix of the log was removed.
     Truncate {
-        /// The first that is removed.
+        /// Index of the first removed entry.
         from: Index,
-        /// The term.
+        /// The node's current term.
         term: Term,
     },
-    /// The log is durable up to here.
+    /// The log became durable up to an index.
     Fsync {
-        /// The index.
+        /// The highest durable index.
         upto: Index,
-        /// The term of the entry there.
+        /// The term of the entry at `upto`.
         term_at: Term,
-        /// Whether it was found at the start.
+        /// Whether the event reports what was recovered from disk at start-up.
         replayed: bool,
     },
-    /// The node knows everything up to here to be committed.
+    /// The node's commit index advanced.
     Commit {
-        /// The index.
+        /// The new commit index.
         to: Index,
-        /// The term of the entry there.
+        /// The term of the entry at `to`.
         term_at: Term,
-        /// How the node knows.
+        /// How the node learned of the commit.
         by: By,
-        /// The term.
+        /// The node's current term.
         term: Term,
     },
-    /// An entry went into the state machine.
+    /// An entry was applied to the state machine.
     Apply(Apply),
-    /// A snapshot of the state after this entry.
+    /// The node took a snapshot of its state machine.
     SnapTake {
-        /// The index.
+        /// The last index included in the snapshot.
         index: Index,
-        /// The term of the entry there.
+        /// The term of the entry at `index`.
         term_at: Term,
         /// Hash of the state machine.
         state_hash: u64,
     },
     /// The state machine was replaced by a snapshot.
     SnapInstall {
-        /// The index.
+        /// The last index included in the snapshot.
         index: Index,
-        /// The term of the entry there.
+        /// The term of the entry at `index`.
         term_at: Term,
         /// Hash of the state machine.
         state_hash: u64,
     },
-    /// The members from now on.
+    /// The node's cluster configuration changed or was committed.
     Config {
-        /// The index.
+        /// The log index of the configuration entry.
         index: Index,
-        /// Why it is told.
+        /// The reason for the event.
         stage: Stage,
-        /// Who counts.
+        /// The configuration's voters.
         config: Box<Config>,
     },
-    /// A client is about to be answered.
+    /// The node is about to respond to a client's command.
     Ack(Ack),
-    /// A read is about to be answered.
+    /// The node is about to serve a read.
     Read {
-        /// The index.
+        /// The read index, up to which entries must be applied first.
         index: Index,
-        /// What the state machine holds.
+        /// The node's applied index.
         applied: Index,
-        /// What makes it fresh.
+        /// The mechanism that guarantees the read's freshness.
         basis: Basis,
-        /// When the request came, on the host's monotonic clock in ns.
+        /// Arrival time of the request on the host's monotonic clock.
         begun_ns: u64,
-        /// The term.
+        /// The node's current term.
         term: Term,
     },
-    /// A message is about to leave.
+    /// The node is about to send a message.
     Send {
-        /// The member it is for.
+        /// The member that the message is addressed to.
         to: NameId,
-        /// The Lamport stamp of its frame.
+        /// The Lamport timestamp in the message's frame.
         stamp: u64,
-        /// Its kind.
+        /// The message type.
         message: Message,
-        /// The term.
+        /// The term that the message carries.
         term: Term,
-        /// Whether it grants.
+        /// For a reply, whether the request was granted.
         ok: Option<bool>,
     },
-    /// A message came.
+    /// The node received a message.
     Receive {
-        /// The member it is from.
+        /// The member that sent the message.
         from: NameId,
-        /// Which life.
+        /// The sender's incarnation.
         incarnation: u64,
-        /// The Lamport stamp of its frame.
+        /// The Lamport timestamp in the message's frame.
         stamp: u64,
-        /// Its kind.
+        /// The message type.
         message: Message,
-        /// The term.
+        /// The term that the message carries.
         term: Term,
     },
-    /// Counters, once a second.
+    /// A report of the node's counters, emitted once a second.
     Health {
-        /// The commit index.
+        /// The node's commit index.
         commit: Index,
-        /// Messages sent in this life.
+        /// Number of messages sent in this incarnation.
         messages: u64,
-        /// Entries appended in this life.
+        /// Number of entries appended in this incarnation.
         appends: u64,
     },
 }
 
-/// What a restarted node found on its disk and was started with.
+/// A Raft node's recovered state and settings at the start of an incarnation.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Start {
-    /// Which life.
+    /// The node's incarnation, which increases with each restart.
     pub incarnation: u64,
-    /// The member that the node is.
+    /// The node's member name in the cluster.
     pub member: NameId,
-    /// The term.
+    /// The recovered term.
     pub term: Term,
-    /// The vote in that term.
+    /// The recovered vote in that term, if any.
     pub vote: Option<NameId>,
-    /// Where the log begins: the entry before its first one.
+    /// Index and term of the entry just before the first one in the log.
     pub base: (Index, Term),
-    /// The last entry of the log.
+    /// Index and term of the last log entry.
     pub last: (Index, Term),
-    /// The commit index.
+    /// The recovered commit index.
     pub commit: Index,
-    /// What the state machine holds.
+    /// The last index reflected in the state machine.
     pub applied: Index,
     /// Hash of the state machine.
     pub state_hash: u64,
-    /// Who counts.
+    /// The cluster configuration in force.
     pub config: Config,
-    /// Whether retried commands of a session take effect once.
+    /// Whether client sessions deduplicate retried commands.
     pub sessions: bool,
-    /// Shortest election timeout, in ms.
+    /// The minimum election timeout.
     pub election_ms: u64,
-    /// Time between heartbeats, in ms.
+    /// The interval between heartbeats.
     pub heartbeat_ms: u64,
 }
 
-/// Who counts in elections and commits.
+/// A cluster configuration: the members that count in elections and commits.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Config {
-    /// Sorted.
+    /// The voters, sorted. In a joint configuration, these are the new voters.
     pub voters: Vec<NameId>,
-    /// Sorted; `Some` in a joint configuration, whose decisions need a majority of both.
+    /// The old voters of a joint configuration, sorted. Decisions need a majority of both sets.
     pub voters_old: Option<Vec<NameId>>,
 }
 
 impl Config {
-    /// The sets of which a decision needs a majority each.
+    /// Returns the voter sets, in each of which a decision needs a majority.
     pub(super) fn sets(&self) -> impl Iterator<Item = &[NameId]> {
         [Some(self.voters.as_slice()), self.voters_old.as_deref()].into_iter().flatten()
     }
 }
 
-/// An entry that went into the state machine.
+/// The application of a log entry to the state machine.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Apply {
-    /// The index.
+    /// The entry's log index.
     pub index: Index,
-    /// The term of the entry there.
+    /// The entry's term.
     pub term_at: Term,
     /// Hash of the entry's content.
     pub digest: u64,
-    /// Of the state after it.
+    /// Hash of the state machine after the entry was applied.
     pub state_hash: u64,
-    /// Who asked for it.
+    /// The client command in the entry, if any.
     pub command: Option<Command>,
-    /// False for a duplicate within a session, or a refusal.
+    /// Whether the command took effect; false for a session duplicate or a rejected command.
     pub effect: bool,
 }
 
-/// Who asked for a command.
+/// Identifies a client command in a Raft trace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Command {
-    /// The client.
+    /// The client that issued the command.
     pub client: NameId,
-    /// The session's number; `None` for a command that may take effect once more when retried.
+    /// The session id; `None` if a retry of the command may take effect again.
     pub session: Option<u64>,
-    /// The client's number of the command.
+    /// The client's sequence number for the command.
     pub sequence: u64,
 }
 
-/// An answer to a client.
+/// A Raft node's response to a client command.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Ack {
-    /// The index.
+    /// The log index of the command's entry; 0 if it has none.
     pub index: Index,
-    /// The term of the entry there.
+    /// The term of the entry at `index`.
     pub term_at: Term,
     /// Hash of the entry's content.
     pub digest: u64,
-    /// Who asked for it.
+    /// The command being acknowledged, if traced.
     pub command: Option<Command>,
-    /// How.
+    /// The outcome reported to the client.
     pub outcome: Outcome,
-    /// Whether the command changes the state whenever it is applied and not refused, unlike a
+    /// Whether applying the command always changes the state unless it is rejected; false for
     /// `cas`.
     pub always_takes_effect: bool,
 }
 
-/// How a client is answered.
+/// The outcome that a Raft node reported to a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// It took effect.
+    /// The command took effect.
     Ok,
-    /// Certainly not, and never.
+    /// The command did not take effect and never will.
     Failed,
-    /// Perhaps.
+    /// The command may or may not take effect.
     Unknown,
 }
 
-/// Roles of a node.
+/// The role of a Raft node, as recorded in its trace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// It follows.
+    /// Replicates the leader's log and votes in elections.
     Follower,
-    /// It asks whether it would be elected.
+    /// Runs a pre-vote to find out whether it could win an election.
     PreCandidate,
-    /// It asks for votes.
+    /// Requests votes in an election.
     Candidate,
-    /// It leads.
+    /// Accepts commands and replicates them to the other nodes.
     Leader,
-    /// It only receives.
+    /// Replicates the log but does not vote.
     Learner,
 }
 
-/// How a node learned of a commit.
+/// How a node learned that an entry is committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum By {
-    /// It counted acknowledgements itself.
+    /// The node counted acknowledgements itself.
     Count,
-    /// The leader said so.
+    /// The leader sent its commit index.
     Leader,
-    /// With a snapshot.
+    /// The node installed a snapshot.
     Snapshot,
-    /// It was known at the start.
+    /// The commit index was recovered at start-up.
     Start,
-    /// Of a later version.
+    /// An unknown value from a newer trace format.
     Other,
 }
 
-/// Why a configuration took effect.
+/// The reason for a configuration event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
-    /// Its entry is in the log.
+    /// The configuration's entry was appended to the log.
     Appended,
-    /// Its entry is committed.
+    /// The configuration's entry was committed.
     Committed,
-    /// The entry after it was removed.
+    /// A later configuration entry was truncated, so this one applies again.
     Truncated,
-    /// Of a later version.
+    /// An unknown value from a newer trace format.
     Other,
 }
 
-/// What makes a read fresh.
+/// The mechanism that guarantees a read's freshness.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Basis {
-    /// A majority confirmed the leader after the request came.
+    /// A majority confirmed the leader after the request arrived.
     ReadIndex,
     /// The leader holds a lease.
     Lease,
-    /// Promises nothing.
+    /// The read uses local state, with no freshness guarantee.
     Local,
-    /// Of a later version.
+    /// An unknown value from a newer trace format.
     Other,
 }
 
-/// Kinds of messages.
+/// The type of a Raft message in a trace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Message {
-    /// A vote request.
+    /// A RequestVote request.
     Vote,
-    /// Its answer.
+    /// The reply to a RequestVote request.
     VoteReply,
     /// A pre-vote request.
     PreVote,
-    /// Its answer.
+    /// The reply to a pre-vote request.
     PreVoteReply,
-    /// Entries, or none.
+    /// An AppendEntries request, possibly without entries.
     Append,
-    /// Its answer.
+    /// The reply to an AppendEntries request.
     AppendReply,
-    /// A heartbeat.
+    /// A leader's heartbeat.
     Heartbeat,
-    /// Its answer.
+    /// The reply to a heartbeat.
     HeartbeatReply,
-    /// A part of a snapshot.
+    /// One chunk of an InstallSnapshot transfer.
     Snapshot,
-    /// Its answer.
+    /// The reply to a snapshot chunk.
     SnapshotReply,
-    /// Leadership is handed over.
+    /// A leadership transfer, which makes the receiver start an election at once.
     TimeoutNow,
-    /// Of a later version.
+    /// An unknown value from a newer trace format.
     Other,
 }
 
 impl Message {
-    /// The word for a person.
+    /// Returns the human-readable name of the message type.
     pub(super) fn word(self) -> &'static str {
         match self {
             Message::Vote => "vote request",

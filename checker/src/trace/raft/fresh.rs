@@ -1,11 +1,10 @@
-//! T12: a read by read index or by lease sees everything that was answered before it began.
+//! Rule T12: a ReadIndex or lease read reflects every command acknowledged before it began.
 //!
-//! **Why time may be asked here.** A client that has its answer may read from any node, and no
-//! message between nodes tells that one came before the other. All nodes read one host's
-//! CLOCK_MONOTONIC: an answer is stamped before its bytes leave, a read when its request has come,
-//! so if the first stamp is below the second, the entry was committed before the read began. The
-//! read's index is taken after that from a leader whose log holds the entry, and the state that is
-//! served has applied it. Where clocks disagree nothing is said.
+//! **Why comparing clocks is sound.** After a response, a client may read from any node, and no
+//! message between nodes orders the two. All nodes read the same host's CLOCK_MONOTONIC. A response
+//! is timestamped before it is sent and a read after its request arrives, so if the response's time
+//! is lower, the entry was committed before the read began. The read index then comes from a leader
+//! that has the entry, and the served state includes it. The rule is skipped if clocks disagree.
 
 use std::collections::BTreeMap;
 
@@ -14,20 +13,21 @@ use super::clocks::Clocks;
 use super::event::{Basis, Index};
 use super::scene::{Scene, bit};
 
-/// Most answers, and most reads, that are remembered: the oldest go first. Two seconds of a cluster
-/// that answers 60,000 per second.
+/// Maximum number of responses, and of reads, kept: two seconds at 60,000 per second. The oldest
+/// are evicted first.
 const KEPT_MAX: usize = 1 << 17;
 
-/// Answers and reads by time, as far as they can still decide.
+/// State of rule T12: the recent responses and reads that can still reveal a stale read.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Freshness {
-    /// The highest index answered by that moment; ascending in both.
+    /// The highest index acknowledged up to each time. Keys and indexes both ascend.
     answered: BTreeMap<u64, (Index, Sight)>,
-    /// By the moment they began, reads that had applied less than all later ones.
+    /// Reads by start time, keeping only those whose applied index is below that of all later
+    /// reads.
     reads: BTreeMap<u64, (Index, Sight)>,
 }
 
-/// A read about to be answered.
+/// A `read` event, reduced to the fields that T12 needs.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Read {
     pub(super) index: Index,
@@ -37,7 +37,7 @@ pub(super) struct Read {
 }
 
 impl Freshness {
-    /// An index was answered ok.
+    /// Records an `ok` response for `index` and checks it against the reads that began later.
     pub(super) fn answer(
         &mut self,
         scene: Scene<'_>,
@@ -46,8 +46,8 @@ impl Freshness {
         breaches: &mut Breaches,
     ) {
         let at = scene.sight;
-        // A read that began later and had applied less. The first one later has the least of all
-        // later ones.
+        // The first later read has the lowest applied index of all later reads, so it is the only
+        // one to check.
         if let Some((begun_ns, (applied, read))) =
             self.reads.range(at.mono_ns.saturating_add(1)..).next()
             && *applied < index
@@ -57,7 +57,7 @@ impl Freshness {
         self.exposed(index, at);
     }
 
-    /// Everything up to `index` was seen by a client at that moment.
+    /// Records that all entries up to `index` were visible to a client at event `at`.
     fn exposed(&mut self, index: Index, at: Sight) {
         let before = self.answered.range(..=at.mono_ns).next_back();
         if before.is_some_and(|(_, (known, _))| *known >= index) {
@@ -75,7 +75,7 @@ impl Freshness {
         }
     }
 
-    /// A read is about to be answered.
+    /// Checks that a ReadIndex or lease read includes its read index and all earlier responses.
     pub(super) fn read(
         &mut self,
         scene: Scene<'_>,
@@ -103,7 +103,7 @@ impl Freshness {
                 )
             });
         }
-        // A read that began after it ended is a clock's word that nobody can use.
+        // A read that starts after it ends has an unusable timestamp.
         if read.begun_ns > at.mono_ns {
             return;
         }

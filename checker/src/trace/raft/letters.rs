@@ -1,37 +1,37 @@
-//! A node's last messages, and when each left by its own clock. Found by their ids, which grow with
-//! each message.
+//! A bounded log of a node's recent send times, searched by message id. Ids increase with each
+//! message.
 
 use std::collections::VecDeque;
 
-/// A message of a node: the life and the stamp of its frame.
+/// Identifies a message of one node by incarnation and Lamport timestamp.
 pub(super) type LetterId = (u64, u64);
 
-/// The last `MAX` messages of a node; the oldest go first.
+/// The send times of a node's last `MAX` messages.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Sent<const MAX: usize> {
     left_ns: VecDeque<(LetterId, u64)>,
 }
 
 impl<const MAX: usize> Sent<MAX> {
-    /// A message leaves, with a larger id than all before.
+    /// Records a send. `id` must exceed all earlier ids.
     pub(super) fn add(&mut self, id: LetterId, left_ns: u64) {
         push(&mut self.left_ns, (id, left_ns), MAX);
     }
 
-    /// When this message left; `None` if it is forgotten or was never seen.
+    /// Returns the message's send time, or `None` if it was evicted or never recorded.
     pub(super) fn left_ns(&self, id: LetterId) -> Option<u64> {
         let (found, left_ns) = self.first_from(id)?;
         (found == id).then_some(left_ns)
     }
 
-    /// The first message of this id or a larger one, and when it left.
+    /// Returns the first message whose id is at least `id`, with its send time.
     pub(super) fn first_from(&self, id: LetterId) -> Option<(LetterId, u64)> {
         let place = self.left_ns.partition_point(|(sent, _)| *sent < id);
         self.left_ns.get(place).copied()
     }
 }
 
-/// Adds to what is kept, and lets the oldest go if there are `max` already.
+/// Appends `item`, first evicting the oldest element if the queue already has `max`.
 pub(super) fn push<T>(kept: &mut VecDeque<T>, item: T, max: usize) {
     if kept.len() == max {
         kept.pop_front();

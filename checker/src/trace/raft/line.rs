@@ -1,7 +1,6 @@
-//! One line of a Raft node's trace, by kind. Unknown fields and unknown kinds are passed over.
+//! Parses one line of a Raft trace into an event. Unknown fields and kinds are ignored.
 //!
-//! The format is a contract between this file and the node; `node/tests/golden/raft_trace.jsonl`
-//! holds both together.
+//! `node/tests/golden/raft_trace.jsonl` keeps this parser and the node's writer in agreement.
 
 use std::borrow::Cow;
 
@@ -13,10 +12,10 @@ use super::scan::{Fields, Refusal, Value, hash, pair};
 use super::words::MessageId;
 use crate::trace::envelope::host_time_ns;
 
-/// The kind of the first event of a life.
+/// The `kind` of an incarnation's first event.
 pub(super) const START: &str = "raft_start";
 
-/// All fields that any kind has; those of one line are there.
+/// The parsed fields of a trace line: the union over all event kinds, each one optional.
 #[derive(Default)]
 pub(super) struct Line<'a> {
     node: Option<Cow<'a, str>>,
@@ -34,11 +33,11 @@ pub(super) struct Line<'a> {
     text: Texts<'a>,
     list: Lists<'a>,
     flag: Flags,
-    /// A known field of the wrong type; no error in a kind of a later version.
+    /// The first type error in a known field. It is ignored if the event kind is unknown.
     wrong: Option<Refusal>,
 }
 
-/// Numbers of some kinds.
+/// The numeric fields that only some event kinds have.
 #[derive(Default)]
 struct Numbers {
     from: Option<u64>,
@@ -56,7 +55,7 @@ struct Numbers {
     mono_offset_ns: Option<i64>,
 }
 
-/// Texts of some kinds.
+/// The string fields that only some event kinds have.
 #[derive(Default)]
 struct Texts<'a> {
     member: Option<Cow<'a, str>>,
@@ -75,7 +74,7 @@ struct Texts<'a> {
     m: Option<Cow<'a, str>>,
 }
 
-/// Lists of some kinds, as they stand.
+/// The array fields that only some event kinds have, as unparsed JSON.
 #[derive(Default)]
 struct Lists<'a> {
     base: Option<&'a str>,
@@ -84,7 +83,7 @@ struct Lists<'a> {
     voters_old: Option<&'a str>,
 }
 
-/// Yes or no, of some kinds.
+/// The boolean fields that only some event kinds have.
 #[derive(Default)]
 struct Flags {
     replayed: bool,
@@ -94,7 +93,6 @@ struct Flags {
 }
 
 impl<'a> Line<'a> {
-    /// Reads all fields of a line.
     pub(super) fn read(line: &'a [u8]) -> Result<Line<'a>, Refusal> {
         let mut fields = Fields::of(line)?;
         let mut read = Line::default();
@@ -119,7 +117,8 @@ impl<'a> Line<'a> {
             "term_at" => self.term_at = number(value)?,
             "digest" => self.digest = hash_of(value)?,
             "state_hash" => self.state_hash = hash_of(value)?,
-            // The only two names that are a number in one kind and a text in another.
+            // These are the only fields that are a number in one event kind and a string in
+            // another.
             "to" | "from" => self.take_end(name, value)?,
             "upto" => self.number.upto = number(value)?,
             "commit" => self.number.commit = number(value)?,
@@ -168,43 +167,40 @@ impl<'a> Line<'a> {
         Ok(())
     }
 
-    /// The node that wrote it.
+    /// Returns the name of the node that wrote the line.
     pub(super) fn node(&self) -> Result<&str, Refusal> {
         self.node.as_deref().ok_or("the field `node` is missing")
     }
 
-    /// Which of the node's lives.
     pub(super) fn incarnation(&self) -> Result<u64, Refusal> {
         self.incarnation.ok_or("the field `incarnation` is missing")
     }
 
-    /// The number of the event within the life, from 0.
+    /// Returns the event's 0-based sequence number within its incarnation.
     pub(super) fn seq(&self) -> Result<u64, Refusal> {
         self.seq.ok_or("the field `seq` is missing")
     }
 
-    /// The node's monotonic clock, in ns.
+    /// Returns the reading of the node's monotonic clock, which includes its offset.
     pub(super) fn mono_ns(&self) -> Result<u64, Refusal> {
         self.mono_ns.ok_or("the field `mono_ns` is missing")
     }
 
-    /// By how much that clock is shifted, in ns.
+    /// Returns the offset of the node's monotonic clock from the host's; 0 if absent.
     pub(super) fn mono_offset_ns(&self) -> i64 {
         self.number.mono_offset_ns.unwrap_or(0)
     }
 
-    /// The Lamport stamp.
     pub(super) fn lamport(&self) -> Result<u64, Refusal> {
         self.lamport.ok_or("the field `lamport` is missing")
     }
 
-    /// The kind.
     pub(super) fn kind(&self) -> Result<&str, Refusal> {
         self.kind.as_deref().ok_or("the field `kind` is missing")
     }
 
-    /// What happened; `None` for a kind of a later version. `mono_offset_ns` is the shift of the
-    /// present life's clock.
+    /// Returns the event's payload, or `None` for an unknown kind. `mono_offset_ns` is the current
+    /// incarnation's clock offset.
     pub(super) fn what(
         &self,
         names: &mut Names,
@@ -213,7 +209,7 @@ impl<'a> Line<'a> {
         let what = self.known_what(names, mono_offset_ns);
         match (self.wrong, &what) {
             (None, _) | (_, Ok(None)) => what,
-            // A field of the wrong type is the reason, not that it is missing then.
+            // Report the type error rather than the missing field that it causes.
             (Some(refusal), _) => Err(refusal),
         }
     }

@@ -1,19 +1,17 @@
-//! The checker's copy of one node's log: terms, digests and rolling prefix hashes, in the part that
-//! rules can still ask for.
+//! The checker's copy of a node's log: the terms, digests and prefix hashes that rules may still
+//! need.
 //!
-//! The hash of a prefix is h_i = H(h_(i-1), term_i, digest_i), so two logs are equal up to an index
-//! exactly if two numbers are. Where the log begins after a snapshot whose prefix nobody saw,
-//! hashes are unknown (`None`) and nothing is said about what lies below.
+//! The prefix hash is h_i = H(h_(i-1), term_i, digest_i), so comparing two logs up to an index
+//! takes one comparison. If a log starts after a snapshot whose prefix was never traced, its hashes
+//! are `None` and the prefix is not checked.
 
 use std::collections::VecDeque;
 
 use super::event::{Index, Term};
 
-/// The hash of the empty log.
 const EMPTY: u64 = 0xcbf2_9ce4_8422_2325;
 
-/// The hash of a prefix and one entry more: two rounds of a 64-bit multiply-and-fold (wyhash's
-/// mixing step).
+/// Extends a prefix hash by one entry, using two rounds of wyhash's multiply-and-fold mixing step.
 pub(super) fn extend(hash: u64, term: Term, digest: u64) -> u64 {
     let fold = |a: u64, b: u64| {
         let product = u128::from(a) * u128::from(b);
@@ -23,22 +21,22 @@ pub(super) fn extend(hash: u64, term: Term, digest: u64) -> u64 {
     fold(mixed ^ digest, 0x8ebc_6af0_9c88_c6e3 ^ hash.rotate_left(29))
 }
 
-/// One entry.
+/// A log entry as the checker knows it, with a digest instead of the command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) term: Term,
     pub(super) digest: u64,
-    /// Of the prefix that ends here.
+    /// Hash of the log prefix that ends with this entry, if known.
     pub(super) hash: Option<u64>,
 }
 
-/// One node's log from after `base` on.
+/// The checker's copy of the part of a node's log that follows `base`.
 #[derive(Debug, Clone)]
 pub(super) struct Log {
     base: (Index, Term),
     base_hash: Option<u64>,
     entries: VecDeque<Entry>,
-    /// Where each term begins, in ascending order, for the entries that are here.
+    /// The first index of each term in `entries`, ascending.
     runs: VecDeque<(Index, Term)>,
 }
 
@@ -49,7 +47,8 @@ impl Default for Log {
 }
 
 impl Log {
-    /// A log that begins after `base`; `hash` is that of everything up to it, if it is known.
+    /// Creates an empty log that starts after `base`. `hash` is the prefix hash at `base`, if
+    /// known.
     pub(super) fn after(base: (Index, Term), hash: Option<u64>) -> Log {
         Log {
             base,
@@ -59,7 +58,7 @@ impl Log {
         }
     }
 
-    /// The last index and its term.
+    /// Returns the index and term of the last entry, or the base if the log is empty.
     pub(super) fn last(&self) -> (Index, Term) {
         match self.entries.back() {
             Some(entry) => (self.last_index(), entry.term),
@@ -71,23 +70,23 @@ impl Log {
         self.base.0.saturating_add(self.entries.len() as u64)
     }
 
-    /// The last entry that is not here any more.
+    /// Returns the index and term of the last compacted entry.
     pub(super) fn base(&self) -> (Index, Term) {
         self.base
     }
 
-    /// The index before the first entry that is here.
+    /// Returns the index just before the first stored entry.
     pub(super) fn base_index(&self) -> Index {
         self.base.0
     }
 
-    /// The entry at an index; `None` below the base and past the end.
+    /// Returns the entry at `index`, or `None` if it is compacted or past the end.
     pub(super) fn get(&self, index: Index) -> Option<&Entry> {
         let place = index.checked_sub(self.base.0)?.checked_sub(1)?;
         self.entries.get(usize::try_from(place).ok()?)
     }
 
-    /// The term of an index, the base's too.
+    /// Returns the term at `index`, which may be the base index.
     pub(super) fn term_at(&self, index: Index) -> Option<Term> {
         if index == self.base.0 {
             return Some(self.base.1);
@@ -95,7 +94,7 @@ impl Log {
         self.get(index).map(|entry| entry.term)
     }
 
-    /// The hash of the prefix that ends at an index, if it is known.
+    /// Returns the hash of the prefix that ends at `index`, if known.
     pub(super) fn hash_at(&self, index: Index) -> Option<u64> {
         if index == self.base.0 {
             return self.base_hash;
@@ -103,13 +102,12 @@ impl Log {
         self.get(index)?.hash
     }
 
-    /// What the hash of the prefix will be with this entry appended.
+    /// Returns the prefix hash that appending this entry would produce.
     pub(super) fn hash_with(&self, term: Term, digest: u64) -> Option<u64> {
         let before = self.entries.back().map_or(self.base_hash, |entry| entry.hash);
         before.map(|before| extend(before, term, digest))
     }
 
-    /// Appends after the last entry.
     pub(super) fn push(&mut self, entry: Entry) {
         if self.runs.back().is_none_or(|run| run.1 != entry.term) {
             self.runs.push_back((self.last_index() + 1, entry.term));
@@ -117,7 +115,7 @@ impl Log {
         self.entries.push_back(entry);
     }
 
-    /// Removes the entries from this index on.
+    /// Removes the entry at `from` and all later ones.
     pub(super) fn truncate(&mut self, from: Index) {
         let kept = from.saturating_sub(1).saturating_sub(self.base.0);
         self.entries.truncate(usize::try_from(kept).unwrap_or(usize::MAX));
@@ -126,7 +124,7 @@ impl Log {
         }
     }
 
-    /// Forgets the entries up to `index`, which stays as the base.
+    /// Discards the entries up to `index`, which becomes the new base.
     pub(super) fn forget(&mut self, index: Index) {
         while self.base.0 < index {
             let Some(entry) = self.entries.pop_front() else { return };
@@ -138,7 +136,7 @@ impl Log {
         }
     }
 
-    /// The log as a leader had it when it was elected.
+    /// Returns a compact copy of the log's terms, to keep as a leader's log at its election.
     pub(super) fn outline(&self) -> Outline {
         Outline {
             base: self.base.0,
@@ -148,7 +146,7 @@ impl Log {
     }
 }
 
-/// Which term each index of a log had at one moment. As small as the number of terms in it.
+/// The term of each index of a log at one moment, stored with one element per term.
 #[derive(Debug, Clone)]
 pub(super) struct Outline {
     base: Index,
@@ -156,19 +154,19 @@ pub(super) struct Outline {
     runs: Vec<(Index, Term)>,
 }
 
-/// What an outline says of an index.
+/// The result of looking up an index in a [`TermOutline`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outlined {
-    /// An entry of this term.
+    /// The log has an entry of this term at the index.
     Term(Term),
-    /// No entry: the log ended before.
+    /// The log ends before the index.
     PastTheEnd,
-    /// Compacted, or no longer known.
+    /// The entry was compacted, so its term is unknown.
     Below,
 }
 
 impl Outline {
-    /// The entry at an index at that moment.
+    /// Returns the term that the log had at `index`.
     pub(super) fn at(&self, index: Index) -> Outlined {
         if index > self.last {
             return Outlined::PastTheEnd;

@@ -1,13 +1,12 @@
-//! Whether a node's trace lacks its tail: a message of it came to another node, and no line of it
-//! says that it was sent.
+//! Detects truncated traces: a node received a message whose `send` is not in the sender's trace.
 //!
-//! A node hands a `send` to the kernel before the message's bytes leave, so a kill cannot cut it
-//! off: somebody else did. The stamps of a life's frames grow, so the highest one that was sent and
-//! the highest that came are all that is kept.
+//! A node writes a `send` event to the kernel before it sends the message, so a kill cannot lose
+//! the event; something else cut the file. Timestamps increase within an incarnation, so only the
+//! highest sent and the highest received are kept.
 
 use super::breach::{Node, Sight};
 
-/// What each node sent and what came from it.
+/// Detects truncated traces by comparing each node's sends with what its peers received.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Lost {
     nodes: Vec<Vec<Life>>,
@@ -21,27 +20,26 @@ struct Life {
     received: Option<(u64, Sight)>,
 }
 
-/// Most lives kept per node: the first go first.
+/// Maximum number of incarnations kept per node. The oldest are evicted first.
 const LIVES_MAX: usize = 1 << 10;
 
 impl Lost {
-    /// Of so many nodes.
     pub(super) fn of(n_nodes: usize) -> Lost {
         Lost { nodes: vec![Vec::new(); n_nodes] }
     }
 
-    /// A life begins.
+    /// Records that the incarnation's start event is in the trace.
     pub(super) fn began(&mut self, node: Node, incarnation: u64) {
         self.life(node, incarnation).has_begun = true;
     }
 
-    /// A message leaves.
+    /// Records the timestamp of a message that `node` sent.
     pub(super) fn sent(&mut self, node: Node, incarnation: u64, stamp: u64) {
         let sent = &mut self.life(node, incarnation).sent;
         *sent = (*sent).max(Some(stamp));
     }
 
-    /// A message of this node's life came to the node of `at`.
+    /// Records that event `at` received a message from this incarnation of `node`.
     pub(super) fn received(&mut self, node: Node, incarnation: u64, stamp: u64, at: Sight) {
         let received = &mut self.life(node, incarnation).received;
         if received.is_none_or(|(highest, _)| highest < stamp) {
@@ -61,8 +59,8 @@ impl Lost {
         lives.last_mut().expect("a life was pushed")
     }
 
-    /// A life of this node whose lines are missing, and the message that shows it: `None` in its
-    /// place for a whole life.
+    /// Returns an incarnation of `node` with missing lines, whether its start was traced, and the
+    /// receive event that proves the loss. Returns `None` if no loss is known.
     pub(super) fn of_node(&self, node: Node) -> Option<(u64, bool, Sight)> {
         self.nodes[node].iter().find_map(|life| {
             let (stamp, at) = life.received?;

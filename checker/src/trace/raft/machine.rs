@@ -1,4 +1,4 @@
-//! Every event goes to every rule that asks for it, and then into the state of its node.
+//! Passes each Raft trace event to the rules that need it, then applies it to the node's state.
 
 use std::collections::BTreeMap;
 
@@ -23,10 +23,10 @@ use super::slots::Slots;
 use super::stream::Position;
 use super::{asked, deposed, matching, monotone, once, rising, state};
 
-/// How many applied entries lie between two looks for what can be forgotten.
+/// Number of apply events between two compactions of the checker's state.
 const FORGET_EVERY: u64 = 1_024;
 
-/// All rules and all that they know.
+/// Owns the state of all Raft rules and nodes, and dispatches events to them.
 #[derive(Debug)]
 pub(super) struct Machine {
     pub(super) nodes: Vec<NodeState>,
@@ -46,13 +46,12 @@ pub(super) struct Machine {
     membership: Membership,
     amplification: Amplification,
     recent: Recent,
-    /// Whether a breach still wants events that follow it.
+    /// Whether a recent violation still collects the events that follow it.
     follows: bool,
     n_applied: u64,
 }
 
 impl Machine {
-    /// For nodes of these names.
     pub(super) fn of(names: &[String]) -> Machine {
         let n_nodes = names.len();
         Machine {
@@ -78,7 +77,7 @@ impl Machine {
         }
     }
 
-    /// Takes the next event. Whatever it depends on was taken before.
+    /// Checks the next event. All events that happened before it must have been processed.
     pub(super) fn take(&mut self, node: Node, event: &Event, names: &Names) {
         self.n_events += 1;
         let sight = Sight {
@@ -132,7 +131,8 @@ impl Machine {
                 let (scene, rules) = self.scene(node, sight, names);
                 rules.membership.config(scene, *index, *stage, config, rules.breaches);
                 let me = &mut self.nodes[node];
-                // In force since it was appended; by now a later one may stand behind it.
+                // The configuration took effect when it was appended, and a later one may have
+                // replaced it.
                 let is_past = *stage == Stage::Committed
                     && me.config_entries.last().is_some_and(|(last, _)| last > index);
                 if !is_past {
@@ -208,7 +208,7 @@ impl Machine {
         self.reached(node, sight);
     }
 
-    /// The first event that is no part of a start ends it: the node has told all that it found.
+    /// Ends the node's log replay at the first event that is not part of it, and checks the result.
     fn end_replay(&mut self, node: Node, sight: Sight, what: &What, names: &Names) {
         let is_part = matches!(
             what,
@@ -231,7 +231,7 @@ impl Machine {
             self.membership.begins(state);
         }
         state.replay = None;
-        // What is lost is lost once.
+        // Clear the marks so that a loss is reported only once.
         if state.durable.last().is_some_and(|mark| mark.upto > state.log.last_index()) {
             state.durable.clear();
         }
@@ -287,7 +287,7 @@ impl Machine {
             membership::truncated(state, index, sight);
         }
         if index != state.log.last_index() + 1 {
-            // A hole: the rule has said so, and what follows is judged from here on.
+            // T4 has already reported the gap; restart the log copy here and continue.
             state.log = Log::after((index - 1, 0), None);
         }
         state.log.push(Entry { term, digest, hash });
@@ -315,7 +315,8 @@ impl Machine {
         let (scene, rules) = self.scene(node, sight, names);
         rising::durable(scene, (upto, term_at), rules.breaches);
         let state = &mut self.nodes[node];
-        // An fsync that was under way while the entry was replaced proves nothing of the new one.
+        // If the entry was replaced while the fsync was in progress, the new one may not be
+        // durable.
         if state.log.term_at(upto) == Some(term_at) {
             state.untold = 0;
             state.durable.add(Mark { upto, term_at, sight });
@@ -374,7 +375,7 @@ impl Machine {
         }
     }
 
-    /// Forgets what every node has applied.
+    /// Discards the state for entries that every node has applied.
     fn forget(&mut self) {
         let begun = self.nodes.iter().filter(|state| state.start.is_some());
         let by_all = begun.map(|state| state.applied).min().unwrap_or(0);
@@ -457,8 +458,7 @@ impl Machine {
         }
     }
 
-    /// The node of a member, or of that name. From which node, and what life of it, a message comes
-    /// that this event receives, with its stamp.
+    /// For a `receive` event, returns the sending node and the send's incarnation and timestamp.
     pub(super) fn sender(&self, event: &Event, names: &Names) -> Option<(Node, Position)> {
         let What::Receive { from, incarnation, stamp, .. } = &event.what else {
             return None;
@@ -476,7 +476,7 @@ impl Machine {
         self.progress.reached(sight, state.commit, state.applied);
     }
 
-    /// What a rule sees, and the rules, which are no part of it.
+    /// Splits the borrow of `self` into the read-only context and the mutable rule state.
     fn scene<'a>(
         &'a mut self,
         node: Node,
@@ -501,7 +501,7 @@ impl Machine {
     }
 }
 
-/// The rules apart from the nodes.
+/// Borrows of the rule state, disjoint from the node state in the context.
 struct Rules<'a> {
     breaches: &'a mut Breaches,
     clocks: &'a Clocks,

@@ -1,4 +1,4 @@
-//! T4, T5: what stands in the nodes' logs, and what is removed from them.
+//! Rules T4 (log matching) and T5 (leader append-only, and no removal of committed entries).
 
 use super::asked;
 use super::breach::{Breaches, Rule};
@@ -8,8 +8,8 @@ use super::scene::Scene;
 use super::slots::{Seen, Slots};
 use super::tell::entry;
 
-/// An entry is appended. Returns the hash of the prefix that it ends, if it is known; what was seen
-/// before may tell it.
+/// Checks an append against other nodes' entries with the same index and term. Returns the new
+/// prefix hash, if known from this log or from another node's.
 pub(super) fn append(
     scene: Scene<'_>,
     index: Index,
@@ -58,8 +58,8 @@ pub(super) fn append(
             differ(scene, index, term, &seen, "their logs differ before that entry", breaches);
         }
         (Some(hash), None) => slot.set_hash(term, hash),
-        // By this very rule the prefix is the one that was seen. What is below the node's first
-        // entry is not compared.
+        // Assume log matching and adopt the known hash. This node's compacted prefix is not
+        // compared.
         (None, known) => return known,
         _ => {}
     }
@@ -83,7 +83,7 @@ fn differ(
     });
 }
 
-/// A node says where its log ends: there its events must have brought it.
+/// Checks that the last entry that a node reports agrees with its traced appends and truncations.
 pub(super) fn ends(scene: Scene<'_>, last: (Index, Term), breaches: &mut Breaches) {
     let known = scene.me().log.last();
     if last != known && !rising::ends(scene, last, breaches) {
@@ -99,7 +99,7 @@ pub(super) fn ends(scene: Scene<'_>, last: (Index, Term), breaches: &mut Breache
     }
 }
 
-/// Entries are removed.
+/// Checks that a truncation is within the log, is not by a leader and removes no committed entry.
 pub(super) fn truncate(
     scene: Scene<'_>,
     from: Index,
@@ -144,8 +144,7 @@ pub(super) fn truncate(
     }
     let committed = slots.get(from).and_then(|slot| slot.committed);
     if let Some(committed) = committed
-        // One that is committed in a higher term than this was perhaps not committed yet when it
-        // was removed.
+        // An entry committed in a higher term may have been uncommitted when it was removed.
         && committed.counted_in.is_some_and(|counted_in| counted_in <= term)
         && me.log.term_at(from) == Some(committed.term_at)
     {

@@ -1,10 +1,10 @@
-//! T13, T18: the members change one step at a time, and every node counts by the configuration of
-//! its own log, or of the snapshot that its log begins with.
+//! Rules T13 and T18: membership changes one step at a time, and each node uses the latest
+//! configuration in its own log or snapshot.
 //!
-//! A configuration is in force as soon as its entry is in the log, and no more once that is removed
-//! (Raft §6). So a node says what holds from now on before its next message leaves. What a snapshot
-//! holds nobody says: it is the last configuration that was applied up to there, by whoever took
-//! the snapshot; so that rule asks for whole traces.
+//! A configuration applies as soon as its entry is in the log, until the entry is removed (Raft
+//! §6). A node must therefore trace its new configuration before it sends its next message. Traces
+//! do not record a snapshot's configuration, so it is inferred as the last one applied up to the
+//! snapshot's index. T18 therefore needs complete traces.
 
 use std::collections::BTreeMap;
 
@@ -15,25 +15,25 @@ use super::node::{NodeState, Turn};
 use super::scene::Scene;
 use super::tell::entry;
 
-/// Largest number of members of two configurations together whose majorities are compared one by
-/// one: 2^12 sets.
+/// Maximum number of members in two configurations for the exhaustive overlap check (2^12 subsets).
 const MEMBERS_MAX: usize = 12;
 
-/// Most configurations kept: the oldest go first.
+/// Maximum number of configurations kept. The oldest are evicted first.
 const CONFIGS_MAX: usize = 1 << 12;
 
-/// The configurations that entries stand for.
+/// State of rules T13 and T18: the configuration in each configuration entry.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Membership {
     known: BTreeMap<(Index, Term), (Config, Sight)>,
-    /// Those that were applied, and the one that the cluster began with, at index 0.
+    /// The applied configurations by log index, with the initial one at index 0.
     applied: BTreeMap<Index, Config>,
-    /// Whether there were logs before the traces begin: what changed the members there is unknown.
+    /// Whether a log predates the traces, so that earlier configuration changes are unknown.
     pub(super) began_earlier: bool,
 }
 
 impl Membership {
-    /// A configuration takes effect on a node. `config_entries` of the node tell where it stands.
+    /// Checks a newly appended configuration against the previous one and against other nodes'
+    /// copies.
     pub(super) fn config(
         &mut self,
         scene: Scene<'_>,
@@ -75,15 +75,15 @@ impl Membership {
         }
     }
 
-    /// A node that has told what it found begins without an entry that changes the members.
+    /// Records the initial configuration from a node that recovered no configuration entry.
     pub(super) fn begins(&mut self, node: &NodeState) {
-        // Of a node that joins later the cluster's first configuration cannot be learned.
+        // A node that joins later does not know the initial configuration.
         if node.log.last_index() == 0 && !node.config.voters.is_empty() {
             self.applied.entry(0).or_insert_with(|| node.config.clone());
         }
     }
 
-    /// An entry is applied.
+    /// Records the configuration in an applied entry, if it has one.
     pub(super) fn apply(&mut self, index: Index, term: Term) {
         if let Some((config, _)) = self.known.get(&(index, term)) {
             self.applied.entry(index).or_insert_with(|| config.clone());
@@ -93,13 +93,14 @@ impl Membership {
         }
     }
 
-    /// The configuration that a snapshot up to this index holds, if it is known.
+    /// Returns the configuration of a snapshot that ends at `index`, if known.
     fn in_snapshot(&self, index: Index) -> Option<&Config> {
         let last = self.applied.range(..=index).next_back();
         last.map(|(_, config)| config).filter(|_| !self.began_earlier)
     }
 
-    /// A message is about to leave a node whose configuration had to change before.
+    /// Checks, at a node's next send, that it switched configuration after a truncation or
+    /// snapshot.
     pub(super) fn turned(&self, scene: Scene<'_>, turn: Turn, breaches: &mut Breaches) {
         let me = scene.me();
         let expected = match (me.config_entries.last(), turn) {
@@ -140,9 +141,8 @@ impl Membership {
         }
     }
 
-    /// A node is about to decide something by counting members: the last configuration in its log
-    /// is the one to count by, committed or not (Raft §6). Asked of a node whose last configuration
-    /// is known.
+    /// Checks that a node that counts votes or replicas uses the latest configuration in its log,
+    /// committed or not (Raft §6). `action` is a verb for the message.
     pub(super) fn decides(&self, scene: Scene<'_>, what: &str, breaches: &mut Breaches) {
         let me = scene.me();
         let Some((config, at)) = me.config_entries.last().and_then(|place| self.known.get(place))
@@ -169,8 +169,8 @@ impl Membership {
     }
 }
 
-/// A leader appends a configuration only when the one before is committed (Ongaro's thesis §4.1 and
-/// §4.3).
+/// Checks that a leader appends a configuration only after the previous one is committed (Ongaro's
+/// thesis §4.1 and §4.3).
 fn one_at_a_time(
     scene: Scene<'_>,
     before: Option<(Index, Term)>,
@@ -214,7 +214,7 @@ fn overlapping(scene: Scene<'_>, index: Index, config: &Config, breaches: &mut B
     });
 }
 
-/// Members that decide by one configuration while all others decide by the other, if there are any.
+/// Returns a majority of `one` whose complement is a majority of `other`, if there is any.
 fn disjoint(one: &Config, other: &Config) -> Option<Vec<NameId>> {
     let mut members: Vec<NameId> = one.sets().chain(other.sets()).flatten().copied().collect();
     members.sort_unstable();
@@ -246,12 +246,12 @@ fn tell(scene: Scene<'_>, config: &Config) -> String {
     }
 }
 
-/// An entry that changes the members came into a log.
+/// Records that a configuration entry was appended to the node's log.
 pub(super) fn appended(node: &mut NodeState, index: Index, term: Term) {
     node.config_entries.push((index, term));
 }
 
-/// What changed the configuration of a node was judged: it counts by the present one.
+/// Marks the node's pending configuration switch as checked.
 pub(super) fn settled(node: &mut NodeState) {
     node.turn = None;
     if node.config_entries.is_empty() {
@@ -259,7 +259,8 @@ pub(super) fn settled(node: &mut NodeState) {
     }
 }
 
-/// Entries were removed.
+/// Drops the configuration entries from index `from` on and, if any, expects a configuration
+/// switch.
 pub(super) fn truncated(node: &mut NodeState, from: Index, sight: Sight) {
     if node.config_entries.last().is_some_and(|(index, _)| *index >= from) {
         node.turn = Some(Turn::Truncated(sight));

@@ -1,21 +1,20 @@
-//! The rules on traces of Raft nodes, T1 to T20, as machines that take one event at a time.
+//! Checks the traces of Raft nodes against rules T1 to T20, one event at a time.
 //!
-//! Main decision: all nodes' events are taken in the order of their Lamport stamps, which is an
-//! order in which they can have happened, and every rule joins them by term and index: it asks for
-//! causes only, never whether two concurrent events came in one order or the other. So the same
-//! machines judge a run while it goes on ([`RaftRules::feed`], [`RaftRules::settle`]) and saved
-//! files. The decision not taken was a pass per rule over all events, as the quorum rules do: a
-//! Raft run has a hundred times the events, and must be judged in bounded memory.
+//! The events of all nodes are merged in Lamport order. Rules join events by term and index and
+//! depend only on causality, never on the order of concurrent events. The same code can therefore
+//! check a live run ([`RaftRules::feed`], [`RaftRules::check_until`]) and saved files. Unlike the
+//! quorum rules, these are streaming, because a Raft run has a hundred times as many events and
+//! must be checked in bounded memory.
 //!
-//! What is kept is state per live index, per term and per client, each with a stated bound. Two
-//! rules ask for time, T9 and T12; `commit` and `fresh` say why that is sound and `clocks` when it
-//! is not. What follows from a node's silence is reported only if its trace is whole.
+//! State is kept per live index, term and client, each with a bound. Only T9 and T12 compare
+//! clocks: `commit` and `freshness` explain why that is sound, and `clocks` detects when it is not.
+//! A violation inferred from a missing event is reported only if the node's trace is complete.
 //!
-//! `scan`, `line`, `words` and `stream` make bytes into events; `node`, `log` and `slots` are what
-//! is known; `machine` calls the rules: `election` (T1, T2), `monotone` (T3), `matching` (T4, T5),
-//! `state` (T6), `completeness` (T7), `commit` (T8, T9), `once` (T10, T11), `fresh` (T12),
-//! `membership` (T13, T18), `amplification` (T14), `progress` (T15), `confirm` (T16), `rising`
-//! (T17), `asked` (T19), `deposed` (T20). `alarm` is what they say while the run goes on.
+//! `scan`, `line`, `keywords` and `stream` parse events; `node`, `log` and `slots` hold the state;
+//! `dispatch` calls the rules: `election` (T1, T2), `monotone` (T3), `matching` (T4, T5), `state`
+//! (T6), `completeness` (T7), `commit` (T8, T9), `exactly_once` (T10, T11), `freshness` (T12),
+//! `membership` (T13, T18), `amplification` (T14), `progress` (T15), `confirm` (T16), `term_order`
+//! (T17), `provenance` (T19), `deposed` (T20). `alarm` reports violations during a run.
 
 mod alarm;
 mod amplification;
@@ -69,32 +68,31 @@ use super::error::TraceError;
 use super::{Conditions, Promise, Violation, evidence_line, repeat_count_line};
 use crate::sorting::LightSort as _;
 
-/// Most nodes: a set of them is one number.
+/// Maximum number of nodes, so that a set of nodes fits in a `u64` bitmask.
 const NODES_MAX: usize = 64;
 
-/// The rules on a cluster of Raft nodes, and all that they have seen.
+/// Streaming checker for the traces of a Raft cluster.
 #[derive(Debug)]
 pub struct RaftRules {
-    /// By name.
+    /// One event stream per node, sorted by node name.
     streams: Vec<Stream>,
     names: Names,
     machine: Machine,
-    /// Whether events were taken before all those with smaller stamps were read.
+    /// Whether an event may have been checked before all smaller timestamps were read.
     is_out_of_order: bool,
 }
 
-/// Why something could not be judged.
+/// A defect in a node's trace that prevented some rules from being checked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Doubt {
-    /// The node whose trace is the reason.
+    /// The node whose trace has the defect.
     pub node: String,
-    /// One sentence, lower case, without a full stop.
+    /// Description of the defect: one sentence, lower case, without a full stop.
     pub reason: String,
 }
 
 impl RaftRules {
-    /// For nodes of these names, in any order. More than 64 are not judged: those past the 64th are
-    /// left out.
+    /// Creates a checker for the named nodes, in any order. Only the first 64 by name are checked.
     pub fn new<'n>(nodes: impl IntoIterator<Item = &'n str>) -> RaftRules {
         let mut names: Vec<String> = nodes.into_iter().map(str::to_owned).collect();
         names.sort_unstable();
@@ -108,51 +106,48 @@ impl RaftRules {
         }
     }
 
-    /// Takes more bytes of a node's trace, cut anywhere. Nothing is judged yet. A node that is not
-    /// known is passed over.
+    /// Buffers more bytes of a node's trace, which may end mid-line. Unknown nodes are ignored.
     pub fn feed(&mut self, node: &str, bytes: &[u8]) {
         if let Some(place) = self.place(node) {
             self.streams[place].take(node, bytes, &mut self.names);
         }
     }
 
-    /// The number of a member's or client's name in what is [told](RaftRules::tell).
+    /// Interns a member or client name for use in [`RaftRules::feed_event`].
     pub fn name(&mut self, text: &str) -> NameId {
         self.names.intern(text)
     }
 
-    /// Takes the next event of a node's trace as a value, instead of bytes. Nothing is judged yet.
-    /// A node that is not known is passed over.
+    /// Buffers a node's next event, given in memory instead of as bytes. Unknown nodes are ignored.
     pub fn tell(&mut self, node: &str, told: &Told, what: What) {
         if let Some(place) = self.place(node) {
             self.streams[place].tell(told, what);
         }
     }
 
-    /// A node's trace could not be opened or read on.
+    /// Records that a node's trace could not be opened or read further.
     pub fn fail(&mut self, node: &str, error: io::Error) {
         if let Some(place) = self.place(node) {
             self.streams[place].fail_io(error);
         }
     }
 
-    /// Judges, while the run goes on, every event that was stamped up to `drained_from_ns`: what
-    /// the monotonic clock showed right before the last round of draining **all** nodes' traces
-    /// began. A node writes an event before anything of it leaves, so whatever an event of that
-    /// time depends on had been written then, and that round has read it.
+    /// Checks every event up to `drained_from_ns` during a live run. Pass the monotonic clock
+    /// reading from just before the last pass that drained the traces of **all** nodes. A node
+    /// traces an event before it sends anything that depends on it, so that pass has read all
+    /// causes of those events.
     ///
-    /// An event that was stamped by then and written later, because its node was held up in
-    /// between, is taken after events that do not depend on it and have larger stamps. No rule
-    /// minds that, but a silence may be the mere delay of a line: nodes are not known by their
-    /// silence any more, neither now nor at the end. Saved files are judged by
-    /// [`advance`](RaftRules::advance).
+    /// If a node stalls between timestamping an event and writing it, the event is checked after
+    /// concurrent events with larger Lamport timestamps. The rules tolerate that, but a missing
+    /// event may then be merely late. After this call, no violation is ever inferred from a missing
+    /// event. For saved files, use [`advance`](RaftRules::advance).
     pub fn settle(&mut self, drained_from_ns: u64) {
         self.is_out_of_order = true;
         self.judge(|event| event.mono_ns <= drained_from_ns, |_| true);
     }
 
-    /// Judges what can be judged while files are read side by side: no unread event has a smaller
-    /// stamp than its node's last one. `is_open` says whether a node's file has more.
+    /// Checks the buffered events up to the smallest Lamport timestamp that an unread event can
+    /// have. `is_open` returns whether a node's file has more data.
     pub fn advance(&mut self, is_open: impl Fn(&str) -> bool) {
         let nodes = self.machine.nodes.iter().zip(&self.streams);
         let open: Vec<bool> =
@@ -164,16 +159,16 @@ impl RaftRules {
         self.judge(|event| event.lamport <= bound, |node| open[node]);
     }
 
-    /// Judges all that was fed.
+    /// Checks all remaining buffered events.
     pub fn finish(&mut self) {
         self.judge(|_| true, |_| false);
     }
 
-    /// Takes events whose time has come, smallest stamp first, but no message before it was sent.
-    /// `goes_on` says of a node whether more of its trace will come.
+    /// Checks the events that satisfy `is_due` in Lamport order, but never a receive before its
+    /// send. `has_more` returns whether a node's trace will continue.
     ///
-    /// Stamps tell that by themselves, but for nodes that lost their power together
-    /// (node/src/lamport.rs): their next lives may begin below the last stamps of those before.
+    /// Lamport order alone puts sends first, except after a simultaneous power loss, when nodes may
+    /// restart with lower timestamps (node/src/lamport.rs).
     fn judge(&mut self, is_due: impl Fn(&event::Event) -> bool, goes_on: impl Fn(Node) -> bool) {
         let mut fronts: Vec<(u64, Node)> = Vec::with_capacity(self.streams.len());
         loop {
@@ -194,15 +189,15 @@ impl RaftRules {
             let sent = fronts.iter().find(|(_, node)| !self.is_early(*node, &goes_on));
             match sent {
                 Some(&(_, node)) => self.take_next(node),
-                // Each waits for another one: no such thing can have happened, so some file is not
-                // what a node wrote.
+                // The nodes wait for each other's sends. No real execution does that, so a trace is
+                // corrupt.
                 None if !(0..self.streams.len()).any(&goes_on) => self.take_next(smallest),
                 None => return,
             }
         }
     }
 
-    /// Takes events of a node until the first one of another node has its turn.
+    /// Checks events of `node` until `next`, the first event of another node, is due.
     fn take_until(
         &mut self,
         node: Node,
@@ -226,7 +221,7 @@ impl RaftRules {
         }
     }
 
-    /// Whether a node's first event is a message whose sending may still be to be taken.
+    /// Returns whether the node's next event receives a message whose send may still be unchecked.
     fn is_early(&self, node: Node, goes_on: impl Fn(Node) -> bool) -> bool {
         let event = self.streams[node].events.front();
         let Some((sender, sent)) = event.and_then(|event| self.machine.sender(event, &self.names))
@@ -241,57 +236,55 @@ impl RaftRules {
         self.machine.nodes.binary_search_by(|state| state.name.as_str().cmp(node)).ok()
     }
 
-    /// Whether this node's trace holds a line.
+    /// Returns whether the trace of `node` has at least one line or a read error.
     pub fn has(&self, node: &str) -> bool {
         self.place(node).is_some_and(|place| {
             self.streams[place].has_begun() || self.streams[place].error.is_some()
         })
     }
 
-    /// How many events were read and not judged yet.
+    /// Returns the number of events that are buffered but not checked yet.
     pub fn n_waiting(&self) -> usize {
         self.streams.iter().map(|stream| stream.events.len()).sum()
     }
 
-    /// How many events were judged.
+    /// Returns the number of events checked so far.
     pub fn n_events(&self) -> u64 {
         self.machine.n_events
     }
 
-    /// When nodes became leader, in nanoseconds of the monotonic clock: the last eight thousand
-    /// times.
+    /// Returns the monotonic times of the last 8,000 or so leader elections.
     pub fn elections_ns(&self) -> impl Iterator<Item = u64> {
         self.machine.progress.elections_ns()
     }
 
-    /// The node that led at this moment of the monotonic clock, in nanoseconds: the one elected
-    /// last, if two believed it.
+    /// Returns the leader at monotonic time `time_ns`. If two nodes claimed leadership, returns the
+    /// one elected last.
     pub fn leader_at(&self, time_ns: u64) -> Option<&str> {
         let node = self.machine.progress.leader_at(time_ns)?;
         Some(&self.machine.nodes[node].name)
     }
 
-    /// The nodes that took themselves for the leader, in the order in which they began to: the last
-    /// eight thousand times.
+    /// Returns the last 8,000 or so periods of leadership with their nodes, ordered by start.
     pub fn reigns(&self) -> impl Iterator<Item = (&str, Reign)> {
         let reigns = self.machine.progress.reigns.iter();
         reigns.map(|(node, reign)| (self.machine.nodes[*node].name.as_str(), *reign))
     }
 
-    /// The longest election timeout that a node was started with, in milliseconds.
+    /// Returns the longest election timeout of any node, or `None` if no node has started.
     pub fn election_ms(&self) -> Option<u64> {
         let starts = self.machine.nodes.iter().filter_map(|node| node.start.as_ref());
         starts.map(|start| start.election_ms).max()
     }
 
-    /// Traces that could not be read to their end, by node.
+    /// Returns the node and the error of each trace that could not be read to its end.
     pub fn errors(&self) -> impl Iterator<Item = (&str, &TraceError)> {
         let nodes = self.machine.nodes.iter().zip(&self.streams);
         nodes.filter_map(|(state, stream)| Some((state.name.as_str(), stream.error.as_ref()?)))
     }
 
-    /// What could not be judged for want of lines or of clocks that agree, besides
-    /// [`errors`](RaftRules::errors).
+    /// Returns the missing lines and clock disagreements that limited the check. Read errors are
+    /// reported by [`errors`](RaftRules::errors).
     pub fn doubts(&self, conditions: &Conditions) -> Vec<Doubt> {
         let mut doubts: Vec<Doubt> = Vec::new();
         if conditions.settled {
@@ -306,7 +299,7 @@ impl RaftRules {
         doubts
     }
 
-    /// What a reader must know of what was forgotten on the way.
+    /// Returns notes for the user about events that went unchecked because of the memory bound.
     pub fn notes(&self) -> Vec<String> {
         let given_up = self.machine.slots.given_up;
         let note = (given_up > 0).then(|| {
@@ -334,7 +327,7 @@ impl RaftRules {
         Some(Doubt { node, reason })
     }
 
-    /// The nodes from whose silence nothing follows.
+    /// Returns the nodes whose traces may be incomplete, so that a missing event proves nothing.
     fn not_whole(&self, conditions: &Conditions) -> Nodes {
         if !conditions.settled || self.is_out_of_order {
             return Nodes::MAX;
@@ -345,7 +338,7 @@ impl RaftRules {
         (0..self.streams.len()).filter(is_cut).fold(0, |nodes, node| nodes | scene::bit(node))
     }
 
-    /// Every rule that is broken, by its number; of each the first breach that can be relied on.
+    /// Returns the first reliable violation of each violated rule.
     pub fn violations(&self, conditions: &Conditions) -> Vec<Violation> {
         let not_whole = self.not_whole(conditions);
         let untimed =
@@ -354,7 +347,7 @@ impl RaftRules {
         breaches.retain(|breach| {
             breach.rests.absent & not_whole == 0 && breach.rests.timed & untimed == 0
         });
-        // Stable: of each rule the one found first.
+        // The sort is stable, so each rule's first violation stays first.
         breaches.light_sort_by_key(|breach| breach.rule);
         let mut violations: Vec<Violation> = Vec::new();
         for group in breaches.chunk_by(|one, other| one.rule == other.rule) {

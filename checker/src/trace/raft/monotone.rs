@@ -1,11 +1,11 @@
-//! T3: term, commit index and applied index of a node only grow. The last two start anew with each
-//! life.
+//! Rule T3: a node's term, commit index and applied index never decrease. The two indexes may reset
+//! on a restart.
 
 use super::breach::{Breaches, Rule};
 use super::event::{Index, Role, Start, Term};
 use super::scene::Scene;
 
-/// A term is durable.
+/// Checks that a newly persisted term is not below the previous one.
 pub(super) fn hard(scene: Scene<'_>, term: Term, breaches: &mut Breaches) {
     let before = scene.me().hard.0;
     if term < before {
@@ -13,7 +13,7 @@ pub(super) fn hard(scene: Scene<'_>, term: Term, breaches: &mut Breaches) {
     }
 }
 
-/// A node begins with what was on its disk.
+/// Checks that a restarted node recovered at least the term that it had persisted.
 pub(super) fn start(scene: Scene<'_>, start: &Start, breaches: &mut Breaches) {
     let me = scene.me();
     if me.member() == Some(start.member) && start.term < me.hard.0 {
@@ -30,8 +30,8 @@ fn went_back(scene: Scene<'_>, before: Term, term: Term, how: &str, breaches: &m
     });
 }
 
-/// A node takes a role: never in a term below its durable one, and as leader in no term that is not
-/// durable.
+/// Checks that a role change is not in a term below the persisted one, and that a leader has
+/// persisted its term.
 pub(super) fn role(scene: Scene<'_>, role: Role, term: Term, breaches: &mut Breaches) {
     let durable = scene.me().hard.0;
     let is_early = role == Role::Leader && term > durable;
@@ -54,7 +54,7 @@ pub(super) fn role(scene: Scene<'_>, role: Role, term: Term, breaches: &mut Brea
     });
 }
 
-/// A node knows more to be committed.
+/// Checks that the commit index does not decrease.
 pub(super) fn commit(scene: Scene<'_>, to: Index, breaches: &mut Breaches) {
     let before = scene.me().commit;
     if to < before {
@@ -69,7 +69,7 @@ pub(super) fn commit(scene: Scene<'_>, to: Index, breaches: &mut Breaches) {
     }
 }
 
-/// An entry is applied: the one after the last.
+/// Checks that entries are applied in index order without gaps.
 pub(super) fn apply(scene: Scene<'_>, index: Index, breaches: &mut Breaches) {
     let before = scene.me().applied;
     if before.checked_add(1) != Some(index) {
@@ -88,7 +88,7 @@ pub(super) fn apply(scene: Scene<'_>, index: Index, breaches: &mut Breaches) {
     }
 }
 
-/// A snapshot replaces the state: never by an older one.
+/// Checks that an installed snapshot is not older than the applied state.
 pub(super) fn install(scene: Scene<'_>, index: Index, breaches: &mut Breaches) {
     let before = scene.me().applied;
     if index < before {

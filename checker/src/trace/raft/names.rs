@@ -1,23 +1,22 @@
-//! Names as small numbers, so that events are small and equal names compare at once.
+//! Interns member and client names as integers, to keep events small and comparisons fast.
 
 use crate::history::names;
 
-/// A member's or a client's name, as its number in one set of traces.
+/// An interned member or client name, valid within one set of traces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NameId(u32);
 
-/// Every name of a set of traces, stored once.
+/// String interner for the names in a set of Raft traces.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Names(names::Names);
 
 impl Names {
-    /// The number of a name, a new one if it was never seen.
+    /// Returns the id of `text`, allocating one on first use.
     pub(super) fn intern(&mut self, text: &str) -> NameId {
         let index = self.0.intern(text);
         NameId(u32::try_from(index).expect("a trace holds fewer names than 2^32 bytes"))
     }
 
-    /// The name behind a number.
     pub(super) fn get(&self, id: NameId) -> &str {
         self.0.get(id.0 as usize).expect("the id comes from this table")
     }

@@ -1,5 +1,5 @@
-//! The last events of each node, so that what is around a breach can be shown without keeping all
-//! events.
+//! Keeps each node's most recent events, so that a violation can be drawn in context without
+//! storing the whole trace.
 
 use std::collections::VecDeque;
 
@@ -11,33 +11,32 @@ use super::tell;
 use crate::sorting::LightSort as _;
 use crate::trace::neighbourhood::{Lane, NeighbourEvent, NeighbourMessage, Neighbourhood};
 
-/// How many events per node lead up to a breach.
+/// Number of events per node that are shown before a violation.
 const BEFORE: usize = 24;
 
-/// How many follow it, per node.
+/// Number of events per node that are shown after a violation.
 const AFTER: usize = 6;
 
-/// The last events of each node.
+/// A ring buffer of each node's most recent events.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Recent {
     nodes: Vec<VecDeque<Event>>,
 }
 
-/// What is around one breach.
+/// The events captured before and after one violation.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Around {
     events: Vec<(Node, Event)>,
-    /// How many more are wanted of each node.
+    /// Number of later events still to capture for each node.
     wanted: Vec<usize>,
 }
 
 impl Recent {
-    /// Of so many nodes.
     pub(super) fn of(n_nodes: usize) -> Recent {
         Recent { nodes: vec![VecDeque::with_capacity(BEFORE + 1); n_nodes] }
     }
 
-    /// Takes note of an event.
+    /// Appends an event, evicting the node's oldest if the buffer is full.
     pub(super) fn add(&mut self, node: Node, event: &Event) {
         let events = &mut self.nodes[node];
         if events.len() == BEFORE {
@@ -46,7 +45,7 @@ impl Recent {
         events.push_back(event.clone());
     }
 
-    /// What leads up to the present moment.
+    /// Starts a capture with a copy of the buffered events.
     pub(super) fn around(&self) -> Around {
         let events = self.nodes.iter().enumerate();
         Around {
@@ -59,7 +58,8 @@ impl Recent {
 }
 
 impl Around {
-    /// Takes an event that follows, if it is still wanted. Says whether any more is.
+    /// Captures a later event if its node's quota is not used up. Returns whether any quota
+    /// remains.
     pub(super) fn follow(&mut self, node: Node, event: &Event) -> bool {
         if let Some(wanted) = self.wanted.get_mut(node).filter(|wanted| **wanted > 0) {
             *wanted -= 1;
@@ -69,7 +69,7 @@ impl Around {
     }
 }
 
-/// The neighbourhood of a breach, for a diagram.
+/// Builds the diagram data from the events captured around `violation`.
 pub(super) fn neighbourhood(
     breach: &Breach,
     nodes: &[NodeState],

@@ -1,4 +1,4 @@
-//! What the events of one node have made of it, as far as rules ask.
+//! The state of a Raft node, reconstructed from its trace as far as the rules need it.
 
 use std::collections::VecDeque;
 
@@ -8,65 +8,65 @@ use super::event::{Config, Index, Role, Start, Term};
 use super::log::Log;
 use super::names::NameId;
 
-/// One node, in its present life.
+/// The reconstructed state of a Raft node in its current incarnation.
 #[derive(Debug, Clone)]
 pub(super) struct NodeState {
     pub(super) name: String,
-    /// What its present life was started with; `None` before its first.
+    /// The current incarnation's start event; `None` before the first start.
     pub(super) start: Option<Box<Start>>,
-    /// The durable term and vote of the present member, and where it said so.
+    /// The current member's persisted term and vote. `hard_at` is the event that reported them.
     pub(super) hard: (Term, Option<NameId>),
     pub(super) hard_at: Option<Sight>,
     pub(super) role: Role,
     pub(super) role_at: Option<Sight>,
-    /// As a leader it was told of a higher term.
+    /// The higher term that the node learned of while it was leader, if any.
     pub(super) overruled: Option<Overruled>,
     pub(super) log: Log,
-    /// Up to where its snapshot reaches.
+    /// The last index included in the node's snapshot.
     pub(super) snapshot: Index,
     pub(super) durable: Durable,
-    /// Up to here the log may be durable without a word: a snapshot came while entries behind it
-    /// were on their way to the disk, and nodes of version 0.1 then forgot to tell.
+    /// The log may be durable up to this index without an `fsync` event. Nodes of version 0.1 omit
+    /// the event if a snapshot arrives while later entries are being written.
     pub(super) untold: Index,
     pub(super) commit: Index,
     pub(super) applied: Index,
     pub(super) config: Config,
-    /// The entries in its log that change the members.
+    /// Index and term of each configuration entry in the log.
     pub(super) config_entries: Vec<(Index, Term)>,
-    /// The configuration that holds while no entry in its log changes the members, if it is known.
+    /// The configuration that applies if the log has no configuration entry, if known.
     pub(super) config_before: Option<Config>,
-    /// What changed its configuration since its last message.
+    /// The cause of a configuration switch since the node's last send, if any.
     pub(super) turn: Option<Turn>,
-    /// The last snapshot that this life installed.
+    /// The last snapshot installed in this incarnation.
     pub(super) installed: Option<(Index, Term, Sight)>,
-    /// Hashes of prefixes at which a snapshot was taken or installed: what a restart begins with.
+    /// Prefix hashes at the indexes of recent snapshots, used to seed the log after a restart.
     pub(super) snapshot_hashes: VecDeque<(Index, u64)>,
-    /// Between the start and the first event that is no part of it.
+    /// Set while the node is replaying its log after a start.
     pub(super) replay: Option<Replay>,
 }
 
-/// Why a node has to count by another configuration than before.
+/// The reason why a node must switch to another configuration.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Turn {
-    /// It removed the entry of the last one.
+    /// The node truncated its latest configuration entry.
     Truncated(Sight),
-    /// It installed a snapshot up to this index in place of its log.
+    /// The node replaced its log with a snapshot that ends at this index.
     Installed(Index, Sight),
 }
 
-/// A start that still tells what was on the disk.
+/// A log replay in progress, during which a restarted node traces what it recovers from disk.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Replay {
     pub(super) sight: Sight,
-    /// What the former life of the same member had made durable.
+    /// The durable position of the member's previous incarnation, which must be recovered.
     pub(super) owed: Option<Mark>,
 }
 
-/// Most prefix hashes kept per node.
+/// Maximum number of snapshot prefix hashes kept per node.
 const SNAPSHOT_HASHES_MAX: usize = 16;
 
 impl NodeState {
-    /// A node that has not begun.
+    /// Creates the state of a node that has not started yet.
     pub(super) fn new(name: &str) -> NodeState {
         NodeState {
             name: name.to_owned(),
@@ -92,17 +92,17 @@ impl NodeState {
         }
     }
 
-    /// The member it is in its present life.
+    /// Returns the node's current member name, or `None` before its first start.
     pub(super) fn member(&self) -> Option<NameId> {
         self.start.as_ref().map(|start| start.member)
     }
 
-    /// Whether retried commands were promised to take effect once.
+    /// Returns whether the node uses client sessions to deduplicate retried commands.
     pub(super) fn has_sessions(&self) -> bool {
         self.start.as_ref().is_some_and(|start| start.sessions)
     }
 
-    /// Remembers the hash of the prefix that a snapshot stands for.
+    /// Records the prefix hash of a snapshot that ends at `index`, if the hash is known.
     pub(super) fn keep_snapshot_hash(&mut self, index: Index, hash: Option<u64>) {
         if let Some(hash) = hash {
             self.snapshot_hashes.push_back((index, hash));
@@ -112,7 +112,7 @@ impl NodeState {
         }
     }
 
-    /// The hash of the prefix up to an index, from the log or from a snapshot.
+    /// Returns the prefix hash at `index`, from the log or from a recent snapshot.
     pub(super) fn known_hash(&self, index: Index) -> Option<u64> {
         let of_snapshot = || {
             self.snapshot_hashes.iter().rev().find(|(at, _)| *at == index).map(|(_, hash)| *hash)
@@ -120,14 +120,14 @@ impl NodeState {
         self.log.hash_at(index).or_else(of_snapshot)
     }
 
-    /// Forgets entries of the log, down from `index`.
+    /// Discards the applied entries and the fsync records up to `index`.
     pub(super) fn forget(&mut self, index: Index) {
         self.log.forget(index.min(self.applied));
         self.durable.forget(index);
     }
 }
 
-/// A moment at which a log was durable up to an index.
+/// An event at which a node's log became durable up to an index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Mark {
     pub(super) upto: Index,
@@ -135,17 +135,17 @@ pub(super) struct Mark {
     pub(super) sight: Sight,
 }
 
-/// Up to where a node's log was durable, and since when. Ascending in both.
+/// The history of a node's durable log position, ascending in both index and time.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Durable {
     marks: VecDeque<Mark>,
 }
 
-/// Most moments kept per node.
+/// Maximum number of fsync points kept per node.
 const MARKS_MAX: usize = 1 << 16;
 
 impl Durable {
-    /// The log is durable further than before.
+    /// Records `point` if it advances the durable position.
     pub(super) fn add(&mut self, mark: Mark) {
         if self.marks.back().is_none_or(|last| last.upto < mark.upto) {
             self.marks.push_back(mark);
@@ -155,8 +155,7 @@ impl Durable {
         }
     }
 
-    /// Entries from `from` on are gone; what was durable before them still is. `term_before` is the
-    /// term of the entry before.
+    /// Lowers the durable position to just before `from`. `term_before` is the term at `from - 1`.
     pub(super) fn truncate(&mut self, from: Index, term_before: Option<Term>) {
         let mut earliest = None;
         while self.marks.back().is_some_and(|mark| mark.upto >= from) {
@@ -167,23 +166,23 @@ impl Durable {
         }
     }
 
-    /// The last one: what a restart has to find again.
+    /// Returns the latest durable position, which a restart must recover.
     pub(super) fn last(&self) -> Option<Mark> {
         self.marks.back().copied()
     }
 
-    /// The first moment at which the log was durable up to this index.
+    /// Returns the first fsync that made `index` durable.
     pub(super) fn since(&self, index: Index) -> Option<Mark> {
         let place = self.marks.partition_point(|mark| mark.upto < index);
         self.marks.get(place).copied()
     }
 
-    /// Nothing is durable any more, or another member began.
+    /// Removes all points, for when the log is discarded or the node becomes another member.
     pub(super) fn clear(&mut self) {
         self.marks.clear();
     }
 
-    /// Drops what is no longer asked for, but never the last one.
+    /// Discards the points up to `index`, but always keeps the last one.
     fn forget(&mut self, index: Index) {
         while self.marks.len() > 1 && self.marks[0].upto <= index {
             self.marks.pop_front();

@@ -1,5 +1,4 @@
-//! T10, T11: a command of a session takes effect once, and an answer is about the entry that it
-//! names.
+//! Rules T10 and T11: a session's command takes effect once, and a response matches its log entry.
 
 use rustc_hash::FxHashMap;
 
@@ -10,19 +9,19 @@ use super::scene::Scene;
 use super::slots::Slots;
 use super::tell::entry;
 
-/// Which commands took effect, by client and session.
+/// State of rule T10: the sequence numbers that took effect, by client and session.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Effects {
-    // Never iterated: its order is nobody's.
+    // Never iterated, so the hash order cannot affect the result.
     done: FxHashMap<(NameId, u64), Intervals>,
 }
 
-/// A set of numbers that mostly come in order: as large as it has gaps.
+/// A set of mostly consecutive numbers, stored as sorted inclusive ranges.
 #[derive(Debug, Clone, Default)]
 struct Intervals(Vec<(u64, u64)>);
 
 impl Intervals {
-    /// Adds a number; false if it was there.
+    /// Inserts `number`, and returns false if it was already present.
     fn add(&mut self, number: u64) -> bool {
         let place = self.0.partition_point(|(_, last)| *last < number);
         let touches_before = place > 0 && self.0[place - 1].1.checked_add(1) == Some(number);
@@ -45,7 +44,8 @@ impl Intervals {
 }
 
 impl Effects {
-    /// An entry is applied, and by no node before.
+    /// Checks, when an entry is first applied on any node, that its command has not taken effect
+    /// before.
     pub(super) fn first_apply(
         &mut self,
         scene: Scene<'_>,
@@ -90,7 +90,7 @@ fn name(scene: Scene<'_>, command: Command) -> String {
     format!("command {} of client {}", command.sequence, scene.text(command.client))
 }
 
-/// T11, with the answer as the last word: compares it with what is known of the entry.
+/// T11: checks a response to a client against what is known about its log entry.
 pub(super) fn ack(scene: Scene<'_>, ack: &Ack, slots: &mut Slots, breaches: &mut Breaches) {
     let Some(slot) = slots.at(ack.index) else { return };
     match ack.outcome {
@@ -139,8 +139,8 @@ fn ok(scene: Scene<'_>, ack: &Ack, slots: &Slots, breaches: &mut Breaches) {
     }
 }
 
-/// T11, definite failure: what was answered `failed` never takes effect. Asked when either side
-/// becomes known.
+/// T11: checks that a command reported as `failed` never takes effect. Called on both the response
+/// and the apply, because either may come first.
 pub(super) fn failed(index: u64, slots: &Slots, breaches: &mut Breaches) {
     let Some(slot) = slots.get(index) else { return };
     if let (Some((term_at, answered)), Some(applied)) = (slot.failed, slot.applied)

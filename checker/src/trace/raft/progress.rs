@@ -1,9 +1,8 @@
-//! T15: after the last fault is healed a leader is there soon, and every live voter has what was
-//! committed before.
+//! Rule T15 (liveness): soon after the last heal there is a leader, and every live voter has
+//! applied all entries committed before the heal.
 //!
-//! The history says when the last heal was proved, which nodes were up, and whether clients got
-//! answers (`judge/traces.rs` asks that); the traces say who led and who applied what. Whether the
-//! harness itself was held up meanwhile the judge asks too.
+//! The traces show who was leader and what was applied. The caller takes the heal time and the live
+//! nodes from the history, and checks that clients got responses and the harness did not stall.
 
 use std::collections::VecDeque;
 
@@ -12,42 +11,42 @@ use super::event::{Index, Role, Term};
 use super::names::Names;
 use super::node::NodeState;
 
-/// A leader must be there within so many election timeouts: each round of a split vote doubles the
-/// chance of a decision, so twenty rounds fail once in a million elections.
+/// Election timeouts allowed for electing a leader. If each round fails with probability 1/2,
+/// twenty rounds fail once in a million elections.
 const ELECTION_TIMEOUTS: u64 = 20;
 
-/// But never within less than this: a machine with two cores runs several clusters.
+/// Minimum time allowed for recovery, because a two-core machine may run several clusters.
 const BOUND_NS_MIN: u64 = 5_000_000_000;
 
-/// How often the applied index of a node is noted.
+/// Interval at which a node's commit and applied indexes are sampled.
 const SAMPLE_NS: u64 = 50_000_000;
 
-/// Most notes per node, and most changes of leadership: the oldest go first.
+/// Maximum number of samples per node, and of leader tenures. The oldest are evicted first.
 const KEPT_MAX: usize = 1 << 13;
 
-/// A time without faults, on the traces' clock.
+/// The final fault-free period, in monotonic time and with nodes as indexes.
 #[derive(Debug, Clone)]
 pub(super) struct Quiet {
     pub(super) from_ns: u64,
     pub(super) until_ns: u64,
-    /// The nodes that were up all the time.
+    /// The nodes that were up for the whole period.
     pub(super) live: Vec<Node>,
-    /// Nodes that are no members but while a fault makes them such.
+    /// Spare nodes, which are members only during a membership fault.
     pub(super) spares: Vec<Node>,
 }
 
-/// A time for which a node took itself for the leader, in nanoseconds of the monotonic clock.
+/// A period in which a node considered itself leader, in monotonic time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reign {
-    /// The term.
+    /// The term in which the node was leader.
     pub term: Term,
-    /// When it was elected.
+    /// Time of the node's election.
     pub from_ns: u64,
-    /// When it said that it is no leader any more, or began its next life; `None` if it never did.
+    /// Time at which the node stepped down or restarted; `None` if it did neither.
     pub until_ns: Option<u64>,
 }
 
-/// Who led and who had applied what, over time.
+/// State of rule T15: the leaders and each node's commit and applied indexes over time.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Progress {
     pub(super) reigns: VecDeque<(Node, Reign)>,
@@ -61,16 +60,15 @@ struct Sample {
     applied: Index,
 }
 
-/// What was missed, with its evidence.
+/// The message and evidence lines of a liveness violation.
 pub(super) type Missed = (String, Vec<String>);
 
 impl Progress {
-    /// Of so many nodes.
     pub(super) fn of(n_nodes: usize) -> Progress {
         Progress { reigns: VecDeque::new(), samples: vec![VecDeque::new(); n_nodes] }
     }
 
-    /// A node takes a role, or begins a life as follower.
+    /// Ends the node's open tenure, and starts a new one if `role` is leader.
     pub(super) fn role(&mut self, sight: Sight, role: Role, term: Term) {
         let node = usize::from(sight.node);
         let mut reigns = self.reigns.iter_mut().rev();
@@ -87,12 +85,12 @@ impl Progress {
         }
     }
 
-    /// When nodes became leader.
+    /// Returns the start time of each recorded tenure.
     pub(super) fn elections_ns(&self) -> impl Iterator<Item = u64> {
         self.reigns.iter().map(|(_, reign)| reign.from_ns)
     }
 
-    /// Who led at this moment.
+    /// Returns the most recently elected node that was leader at `time_ns`.
     pub(super) fn leader_at(&self, time_ns: u64) -> Option<Node> {
         let led = |(_, reign): &&(Node, Reign)| {
             reign.from_ns <= time_ns && reign.until_ns.is_none_or(|until_ns| until_ns > time_ns)
@@ -100,7 +98,7 @@ impl Progress {
         self.reigns.iter().rev().find(led).map(|(node, _)| *node)
     }
 
-    /// A node has come this far.
+    /// Samples a node's commit and applied indexes.
     pub(super) fn reached(&mut self, sight: Sight, commit: Index, applied: Index) {
         let samples = &mut self.samples[usize::from(sight.node)];
         let time_ns = sight.mono_ns;
@@ -116,8 +114,7 @@ impl Progress {
         }
     }
 
-    /// What the quiet time should have brought and did not. Nothing is asked of a time that is too
-    /// short.
+    /// Returns a liveness violation in `window`, if any. A window that is too short is not checked.
     pub(super) fn missed(
         &self,
         nodes: &[NodeState],
@@ -140,8 +137,8 @@ impl Progress {
             reign.from_ns <= due_ns
                 && reign.until_ns.is_none_or(|until_ns| until_ns >= quiet.from_ns)
         };
-        // The last word of a node that was killed while it led is that it leads. Of a spare node
-        // nobody says whether it was up, so it may lead.
+        // A leader that was killed never traces the end of its tenure. Whether a spare was up is
+        // unknown, so it may be the leader.
         let is_up = |node: Node| quiet.live.contains(&node) || quiet.spares.contains(&node);
         let n_members = nodes.len() - quiet.spares.len();
         let counts = |node: Node, reign: &Reign| is_up(node) || reign.until_ns.is_some();

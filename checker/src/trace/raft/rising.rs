@@ -1,28 +1,28 @@
-//! T17: terms never fall along a log, also across a snapshot that was installed.
+//! Rule T17: terms never decrease along a log, even across an installed snapshot.
 //!
-//! A node that keeps what stood behind a snapshot's place, although the snapshot's last entry was
-//! not in its log, holds entries of a deposed leader behind newer ones. It says so as soon as they
-//! are durable, and whenever it tells where its log ends.
+//! A node must discard its log when it installs a snapshot whose last entry it does not have.
+//! Otherwise it keeps a deposed leader's entries after newer ones. That shows in its next `fsync`
+//! event and whenever it reports its last entry.
 
 use super::breach::{Breaches, Rule};
 use super::event::{Index, Term};
 use super::scene::Scene;
 use super::tell::entry;
 
-/// A node appends an entry behind its last one.
+/// Checks an appended entry's term against that of the previous entry.
 pub(super) fn append(scene: Scene<'_>, place: (Index, Term), breaches: &mut Breaches) {
     compare(scene, scene.me().log.last(), (place, "appends"), breaches);
 }
 
-/// A node says where its log ends. True if that breaks the rule.
+/// Checks the term of a node's reported last entry. Returns true if it violates the rule.
 pub(super) fn ends(scene: Scene<'_>, last: (Index, Term), breaches: &mut Breaches) -> bool {
     let log = &scene.me().log;
     let before = if last.0 > log.last_index() { log.last() } else { log.base() };
     compare(scene, before, (last, "log ends with"), breaches)
 }
 
-/// A node's log is durable up to an entry. Only behind a snapshot does that say that the entry is
-/// still there: elsewhere it may have been replaced while the fsync was under way.
+/// Checks an fsynced entry's term against the installed snapshot. Without a snapshot nothing
+/// follows, because the entry may have been replaced during the fsync.
 pub(super) fn durable(scene: Scene<'_>, upto: (Index, Term), breaches: &mut Breaches) {
     if let Some((index, term, _)) = scene.me().installed {
         compare(scene, (index, term), (upto, "durable up to"), breaches);

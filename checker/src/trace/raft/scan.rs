@@ -1,8 +1,8 @@
-//! The fields of a flat JSON object, without building one.
+//! A zero-copy scanner for the fields of a flat JSON object.
 //!
-//! A trace is read at a million lines per second, which no general parser reaches: a line's texts
-//! are borrowed, numbers are read in place, and only what is rare (escapes, nested values) goes
-//! through `serde_json`. What is no JSON object is refused.
+//! Traces are read at a million lines per second, which is too fast for a general parser. Strings
+//! are borrowed and numbers parsed in place; only escapes and nested values go through
+//! `serde_json`. Anything but a JSON object is rejected.
 
 use std::borrow::Cow;
 
@@ -10,30 +10,30 @@ use serde::de::IgnoredAny;
 
 use crate::scanner::Cursor;
 
-/// One value. Lists and objects stay text until somebody asks.
+/// A scanned JSON value. Arrays and objects stay unparsed.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Value<'a> {
     Text(Cow<'a, str>),
     Number(u64),
-    /// A number that is no whole one from 0 to 2^64 - 1.
+    /// A number that does not fit a `u64`: negative, fractional or too large.
     OtherNumber(&'a str),
     Bool(bool),
     Null,
     Nested(&'a str),
 }
 
-/// Walks through the fields of one line.
+/// A cursor over the fields of one JSON line.
 pub(super) struct Fields<'a> {
     line: &'a str,
     cursor: Cursor<'a>,
     is_first: bool,
 }
 
-/// What is wrong, in words.
+/// The reason why a line is rejected.
 pub(super) type Refusal = &'static str;
 
 impl<'a> Fields<'a> {
-    /// The fields of a line, which is one object and nothing else.
+    /// Starts scanning a line, which must consist of exactly one JSON object.
     pub(super) fn of(line: &'a [u8]) -> Result<Fields<'a>, Refusal> {
         let line = std::str::from_utf8(line).map_err(|_| "the line is not valid UTF-8")?;
         let mut fields = Fields { line, cursor: Cursor::new(line.as_bytes(), 0), is_first: true };
@@ -41,7 +41,7 @@ impl<'a> Fields<'a> {
         if fields.take(b'{') { Ok(fields) } else { Err("expected a JSON object") }
     }
 
-    /// The next field, or `None` after the last one.
+    /// Returns the next field's name and value, or `None` at the end of the object.
     pub(super) fn next(&mut self) -> Result<Option<(Cow<'a, str>, Value<'a>)>, Refusal> {
         self.skip_space();
         if self.take(b'}') {
@@ -83,7 +83,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// A text between quotes, at which the place stands.
+    /// Scans a string. The cursor must be on its opening quote.
     fn text(&mut self) -> Result<Cow<'a, str>, Refusal> {
         self.cursor.skip(1);
         let begin = self.cursor.place();
@@ -125,7 +125,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// A list or an object with all that is in it.
+    /// Scans a whole array or object and returns its text.
     fn nested(&mut self) -> Result<Value<'a>, Refusal> {
         let begin = self.cursor.place();
         let mut depth = 0usize;
@@ -152,7 +152,7 @@ impl<'a> Fields<'a> {
             }
         }
         let text = &self.line[begin..self.cursor.place()];
-        // A pair of numbers is what most lists are, and whoever asks for it reads it strictly.
+        // Fast path: most arrays are pairs of integers, which `parse_pair` validates strictly.
         if is_simple && pair(text).is_some() || serde_json::from_str::<IgnoredAny>(text).is_ok() {
             Ok(Value::Nested(text))
         } else {
@@ -169,7 +169,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// `[7,3]`: two whole numbers without anything else.
+/// Parses an array of exactly two unsigned integers, such as `[7,3]`.
 pub(super) fn pair(text: &str) -> Option<(u64, u64)> {
     let (first, second) = text.strip_prefix('[')?.strip_suffix(']')?.split_once(',')?;
     Some((whole(first)?, whole(second)?))
@@ -182,7 +182,7 @@ fn whole(text: &str) -> Option<u64> {
     if is_whole { text.parse().ok() } else { None }
 }
 
-/// 16 lower hex digits.
+/// Parses a hash of exactly 16 lowercase hex digits.
 pub(super) fn hash(text: &str) -> Option<u64> {
     if text.len() != 16 {
         return None;

@@ -1,4 +1,4 @@
-//! What a rule sees besides the event itself: all nodes as they are just before it.
+//! The context that a Raft rule gets with each event: the state of all nodes just before it.
 
 use std::collections::BTreeMap;
 
@@ -7,51 +7,51 @@ use super::event::Config;
 use super::names::{NameId, Names};
 use super::node::NodeState;
 
-/// The present moment. Everything that happened before the event has been seen; of what is
-/// concurrent with it, perhaps some.
+/// The cluster state at one event. It reflects every event that happened before that one, and
+/// possibly some concurrent events.
 #[derive(Clone, Copy)]
 pub(super) struct Scene<'a> {
     pub(super) nodes: &'a [NodeState],
     pub(super) names: &'a Names,
-    /// The node that each member is, or was last.
+    /// The node on which each member runs, or last ran.
     pub(super) homes: &'a BTreeMap<NameId, Node>,
-    /// Whose event it is.
+    /// The node that emitted the event.
     pub(super) node: Node,
     pub(super) sight: Sight,
 }
 
-/// What became of a count over the voters.
+/// The result of a voter count that fell short of a majority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Missing {
-    /// How many voters were there, of how many.
+    /// Number of voters that were counted, out of `n_voters`.
     pub(super) n_there: usize,
     pub(super) n_voters: usize,
-    /// Those from whose silence it follows.
+    /// The nodes of the voters that were not counted.
     pub(super) absent: Nodes,
 }
 
 impl<'a> Scene<'a> {
-    /// The node whose event it is.
+    /// Returns the state of the node that emitted the event.
     pub(super) fn me(&self) -> &'a NodeState {
         &self.nodes[self.node]
     }
 
-    /// Its name.
+    /// Returns the name of the node that emitted the event.
     pub(super) fn name(&self) -> &'a str {
         &self.me().name
     }
 
-    /// A member's name.
     pub(super) fn text(&self, member: NameId) -> &'a str {
         self.names.get(member)
     }
 
-    /// Whether two names stand for the same member: a message may be addressed to the node.
+    /// Returns whether two names refer to the same member. A message may be addressed by node name
+    /// instead of member name.
     pub(super) fn is_same(&self, one: NameId, other: NameId) -> bool {
         one == other || self.node_name(one) == self.node_name(other)
     }
 
-    /// A member `n1.2` is the third life of the disk of `n1`.
+    /// Returns the name of the node that hosts `member`: `n1.2` is node `n1` on its third disk.
     fn node_name(&self, member: NameId) -> &'a str {
         match self.homes.get(&member) {
             Some(home) => &self.nodes[*home].name,
@@ -59,14 +59,14 @@ impl<'a> Scene<'a> {
         }
     }
 
-    /// All nodes.
+    /// Returns the set of all nodes.
     pub(super) fn everybody(&self) -> Nodes {
         (0..self.nodes.len()).fold(0, |nodes, node| nodes | bit(node))
     }
 
-    /// Whether a majority of each set of voters is there. `is_there` is asked of a member and its
-    /// node; who has no node here, or has become another member since, counts as there: nothing is
-    /// known of it.
+    /// Returns the first voter set of `config` in which no majority satisfies `is_counted`, if any.
+    /// A voter that has no traced node, or whose node has since become another member, is counted,
+    /// because nothing is known about it.
     pub(super) fn majority_missing(
         &self,
         config: &Config,
@@ -91,7 +91,7 @@ impl<'a> Scene<'a> {
     }
 }
 
-/// The set of one node.
+/// Returns the node set that contains only `node`.
 pub(super) fn bit(node: Node) -> Nodes {
     1 << node
 }

@@ -1,54 +1,54 @@
-//! What is known of each index of the replicated log, whichever node said it.
+//! Records what the nodes have reported about each index of the replicated log.
 //!
-//! Indexes that every node has applied are forgotten, so this is as large as the distance between
-//! the fastest and the slowest node. If a node stays away for long it is bounded all the same: then
-//! the oldest indexes are no longer judged, and the rules say so.
+//! Indexes that every node has applied are discarded, so memory use follows the distance between
+//! the fastest and the slowest node. It stays bounded even if a node is down for long: the oldest
+//! indexes are then no longer checked, and the rules report that.
 
 use std::collections::VecDeque;
 
 use super::breach::Sight;
 use super::event::{Apply, Index, Term};
 
-/// Most indexes kept: about 60 MiB.
+/// Maximum number of log indexes kept in memory: about 60 MiB.
 pub(super) const SLOTS_MAX: usize = 1 << 18;
 
-/// How many applied indexes stay, for answers and reads that lag behind the slowest node.
+/// Number of applied indexes retained for responses and reads that lag behind the slowest node.
 const SLACK: Index = 4_096;
 
-/// All that is known of one index.
+/// Everything that the nodes have reported about one log index.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Slot {
-    /// Entries seen here, one per term: nearly always one.
+    /// The first entry observed at this index. Entries of other terms are rare and go in `others`.
     first: Option<Seen>,
     others: Vec<Seen>,
     pub(super) committed: Option<Committed>,
     pub(super) applied: Option<Applied>,
-    /// The entry of this term was answered `failed`.
+    /// The term of the entry whose client got the response `failed`, and the event that says so.
     pub(super) failed: Option<(Term, Sight)>,
 }
 
-/// An entry in somebody's log.
+/// A log entry that was observed on some node.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Seen {
     pub(super) term: Term,
     pub(super) digest: u64,
-    /// Of the prefix that ends here, if it is known.
+    /// Hash of the log prefix that ends with this entry, if known.
     pub(super) hash: Option<u64>,
-    /// Whether the node that had it first may have taken it from a client.
+    /// Whether the first node to hold the entry may have received it from a client.
     pub(super) is_asked: bool,
     pub(super) sight: Sight,
 }
 
-/// An entry that somebody holds committed.
+/// A log entry that some node considers committed.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Committed {
     pub(super) term_at: Term,
-    /// The term of the leader that counted it; `None` if nobody is known to have.
+    /// The term of the leader that committed the entry by counting replicas, if known.
     pub(super) counted_in: Option<Term>,
     pub(super) sight: Sight,
 }
 
-/// An entry that somebody applied.
+/// A log entry that some node applied to its state machine.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Applied {
     pub(super) apply: Apply,
@@ -56,12 +56,12 @@ pub(super) struct Applied {
 }
 
 impl Slot {
-    /// The entry of this term.
+    /// Returns the entry of `term` that was observed at this index.
     pub(super) fn seen(&self, term: Term) -> Option<&Seen> {
         self.first.iter().chain(&self.others).find(|seen| seen.term == term)
     }
 
-    /// Notes an entry of a term that has none here.
+    /// Records an entry. The slot must not already have an entry of the same term.
     pub(super) fn add_seen(&mut self, seen: Seen) {
         if self.first.is_none() {
             self.first = Some(seen);
@@ -70,7 +70,7 @@ impl Slot {
         }
     }
 
-    /// Tells the hash of an entry that was seen without one.
+    /// Sets the prefix hash of the entry of `term`, unless the entry already has one.
     pub(super) fn set_hash(&mut self, term: Term, hash: u64) {
         let seen = self.first.iter_mut().chain(&mut self.others).find(|seen| seen.term == term);
         if let Some(seen) = seen {
@@ -79,17 +79,17 @@ impl Slot {
     }
 }
 
-/// The indexes that are kept.
+/// A sliding window of log slots, by log index.
 #[derive(Debug, Clone)]
 pub(super) struct Slots {
-    /// How many may be kept.
+    /// Maximum number of slots in the window.
     pub(super) n_max: usize,
-    /// The index of the first slot.
+    /// Log index of the first slot.
     first: Index,
     slots: VecDeque<Slot>,
-    /// Up to where indexes were forgotten although not every node had applied them; 0 if none were.
+    /// Highest index that was discarded before every node had applied it; 0 if none was.
     pub(super) given_up: Index,
-    /// Up to where indexes were forgotten.
+    /// Highest index that was discarded, for any reason.
     forgotten: Index,
 }
 
@@ -100,20 +100,19 @@ impl Default for Slots {
 }
 
 impl Slots {
-    /// What is known of an index, if it is kept.
+    /// Returns the slot of `index`, or `None` if it is outside the window.
     pub(super) fn get(&self, index: Index) -> Option<&Slot> {
         let place = index.checked_sub(self.first)?;
         self.slots.get(usize::try_from(place).ok()?)
     }
 
-    /// The same, to change it.
     pub(super) fn get_mut(&mut self, index: Index) -> Option<&mut Slot> {
         let place = index.checked_sub(self.first)?;
         self.slots.get_mut(usize::try_from(place).ok()?)
     }
 
-    /// The same, made if it is not there. `None` for an index that was forgotten, and for one so
-    /// far away that it cannot be kept.
+    /// Returns the slot of `index`, extending the window if needed. Returns `None` if the index was
+    /// discarded or is too far from the window.
     pub(super) fn at(&mut self, index: Index) -> Option<&mut Slot> {
         if index <= self.forgotten {
             return None;
@@ -128,7 +127,7 @@ impl Slots {
         if place >= self.slots.len() {
             self.make_after(place)?;
         }
-        // Making room may have moved the begin.
+        // Growing the window may have evicted its first slots.
         self.get_mut(index)
     }
 
@@ -158,7 +157,8 @@ impl Slots {
         Some(())
     }
 
-    /// Forgets what every node has applied, but for the last few. Returns up to where.
+    /// Discards all but the last few slots that every node has applied. Returns the highest
+    /// discarded index.
     pub(super) fn forget(&mut self, applied_by_all: Index) -> Index {
         let upto = applied_by_all.saturating_sub(SLACK);
         if upto >= self.first {
@@ -177,7 +177,7 @@ impl Slots {
         }
     }
 
-    /// The first of the kept indexes that an applied command satisfies.
+    /// Returns the first applied entry in the window that satisfies `accept`.
     pub(super) fn find_applied(&self, accept: impl Fn(&Applied) -> bool) -> Option<&Applied> {
         self.slots.iter().filter_map(|slot| slot.applied.as_ref()).find(|applied| accept(applied))
     }

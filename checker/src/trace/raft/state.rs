@@ -1,5 +1,5 @@
-//! T6: an index stands for one entry and one state, whoever commits, applies, or takes it from a
-//! snapshot.
+//! Checks rule T6, State Machine Safety: a log index identifies one entry and one state, whichever
+//! node commits it, applies it or gets it from a snapshot.
 
 use super::breach::{Breaches, Rule};
 use super::event::{Apply, Index, Start, Term};
@@ -7,7 +7,7 @@ use super::scene::Scene;
 use super::slots::{Applied, Committed, Slots};
 use super::tell::entry;
 
-/// A node holds an entry, and all before it, committed.
+/// Checks a node's claim that all entries up to index `to` are committed.
 pub(super) fn commit(
     scene: Scene<'_>,
     to: Index,
@@ -28,13 +28,13 @@ pub(super) fn commit(
         return;
     }
     agree_on_term(scene, to, term_at, slots, breaches);
-    // What the node says of the entry and what it has there must not differ either.
+    // The term in the commit event must also match the term in the node's own log.
     if let Some(own) = log.term_at(to).filter(|own| *own != term_at) {
         agree_on_term(scene, to, own, slots, breaches);
     }
 }
 
-/// Compares with what others hold committed at this index, or notes it as the first.
+/// Checks that all nodes commit the same term at `index`. The first commit sets that term.
 fn agree_on_term(
     scene: Scene<'_>,
     index: Index,
@@ -60,7 +60,7 @@ fn agree_on_term(
     }
 }
 
-/// An entry is applied.
+/// Checks an applied entry against the node's commit index, its log and other nodes' results.
 pub(super) fn apply(scene: Scene<'_>, apply: &Apply, slots: &mut Slots, breaches: &mut Breaches) {
     let me = scene.me();
     let place = entry(apply.index, apply.term_at);
@@ -121,7 +121,7 @@ fn difference(one: &Apply, other: &Apply) -> Option<&'static str> {
     }
 }
 
-/// A node begins in a state that it says.
+/// Checks the state hash that a node reports at startup.
 pub(super) fn start(scene: Scene<'_>, start: &Start, slots: &Slots, breaches: &mut Breaches) {
     if start.applied > 0 {
         state_at(
@@ -135,7 +135,7 @@ pub(super) fn start(scene: Scene<'_>, start: &Start, slots: &Slots, breaches: &m
     }
 }
 
-/// A node takes a snapshot of its own state.
+/// Checks a snapshot that a node takes of its own state.
 pub(super) fn take(
     scene: Scene<'_>,
     index: Index,
@@ -161,7 +161,7 @@ pub(super) fn take(
     snapshot(scene, "takes a snapshot at", index, term_at, state_hash, slots, breaches);
 }
 
-/// A node installs another's snapshot.
+/// Checks a snapshot that a node installs from another node.
 pub(super) fn install(
     scene: Scene<'_>,
     index: Index,
@@ -200,7 +200,7 @@ fn snapshot(
     state_at(scene, how, index, state_hash, slots, breaches);
 }
 
-/// The state after an index is the one that whoever applied it came to.
+/// Checks that `state_hash` matches the state of the first node that applied `index`.
 fn state_at(
     scene: Scene<'_>,
     how: &str,

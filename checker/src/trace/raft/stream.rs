@@ -10,19 +10,18 @@ use crate::history::read::LINE_BYTES_MAX;
 use crate::trace::envelope::{SequenceValidator, check_node, host_time_ns};
 use crate::trace::error::{TraceError, TraceErrorKind};
 
-/// The events of one node that no rule has seen yet, and how far its bytes were read.
+/// The parser state and the unchecked events of one node's trace.
 #[derive(Debug, Default)]
 pub(super) struct Stream {
-    /// Read and not yet judged.
+    /// Events that are parsed but not yet checked.
     pub(super) events: VecDeque<Event>,
-    /// What ended the reading early.
+    /// The error that stopped parsing, if any.
     pub(super) error: Option<TraceError>,
-    /// The largest stamp read so far; in one life later events have no smaller one.
+    /// The largest Lamport stamp so far. Stamps never decrease within an incarnation.
     pub(super) stamp: u64,
-    /// The life and the stamp of the last event read: in their order, events of a node have ever
-    /// larger ones.
+    /// Position of the last parsed event. Positions increase along a node's trace.
     read: Position,
-    /// The begin of a line whose end has not come.
+    /// The bytes of a line whose newline has not arrived yet.
     partial: Vec<u8>,
     n_lines: u64,
     sequence: SequenceValidator,
@@ -30,11 +29,11 @@ pub(super) struct Stream {
     mono_offset_ns: i64,
 }
 
-/// A place in a node's trace: the life, and the stamp in it.
+/// A position in a node's trace: the incarnation and the Lamport stamp.
 pub(super) type Position = (u64, u64);
 
 impl Stream {
-    /// Takes more bytes, cut anywhere. After an error nothing is taken any more.
+    /// Parses more bytes, which may end mid-line. Does nothing after an error.
     pub(super) fn take(&mut self, node: &str, mut bytes: &[u8], names: &mut Names) {
         while self.error.is_none() {
             let Some(end) = bytes.iter().position(|byte| *byte == b'\n') else {
@@ -56,8 +55,7 @@ impl Stream {
         }
     }
 
-    /// Takes an event that was told as a value, in place of its line. After an error nothing is
-    /// taken any more.
+    /// Adds an event that was passed in memory instead of as a line. Does nothing after an error.
     pub(super) fn tell(&mut self, told: &Told, what: What) {
         if self.error.is_some() {
             return;
@@ -86,9 +84,9 @@ impl Stream {
         });
     }
 
-    /// Whether what stands at this position may be among the events that are not judged yet: of
-    /// those read, whose first one is of `life` if it begins none, or of those to come, if the
-    /// trace `goes_on`.
+    /// Returns whether the event at `position` may still be unchecked: queued or, if the trace
+    /// `may_grow`, yet to arrive. The first queued event belongs to `incarnation` unless it is a
+    /// start event.
     pub(super) fn may_hold(&self, position: Position, life: u64, goes_on: bool) -> bool {
         match self.events.front() {
             Some(front) => {
@@ -102,20 +100,20 @@ impl Stream {
         }
     }
 
-    /// Ends the reading.
+    /// Stops parsing and records the error, unless there already is one.
     pub(super) fn fail(&mut self, kind: TraceErrorKind) {
         let line = self.n_lines.max(1);
         self.error.get_or_insert(TraceError { line, kind });
         self.partial = Vec::new();
     }
 
-    /// The source could not be opened or read on.
+    /// Stops parsing because the source could not be opened or read.
     pub(super) fn fail_io(&mut self, error: io::Error) {
         self.n_lines += 1;
         self.fail(error.into());
     }
 
-    /// Whether a line was read or refused.
+    /// Returns whether at least one line was parsed or rejected.
     pub(super) fn has_begun(&self) -> bool {
         self.n_lines > 0
     }

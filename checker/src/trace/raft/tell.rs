@@ -1,9 +1,9 @@
-//! Events in words, for evidence and for the labels of a diagram.
+//! Describes Raft trace events in text, for evidence lines and diagram labels.
 
 use super::event::{Basis, By, Outcome, Role, Stage, What};
 use super::names::Names;
 
-/// A word for the shape of an event.
+/// Returns the event's kind as one word, which selects its shape in a diagram.
 pub(super) fn kind(what: &What) -> &'static str {
     match what {
         What::Start(_) => "start",
@@ -24,7 +24,7 @@ pub(super) fn kind(what: &What) -> &'static str {
     }
 }
 
-/// The least that names an event within a picture: kind, index and term, as far as it has them.
+/// Returns a minimal diagram label: the event's kind, and its index and term if it has them.
 pub(super) fn label(what: &What, names: &Names) -> String {
     match what {
         What::Start(start) => format!("start t{}", start.term),
@@ -49,7 +49,7 @@ pub(super) fn label(what: &What, names: &Names) -> String {
     }
 }
 
-/// One short line.
+/// Describes an event in one short line.
 pub(super) fn what(what: &What, names: &Names) -> String {
     match what {
         What::Start(start) => format!(
@@ -121,7 +121,7 @@ pub(super) fn what(what: &What, names: &Names) -> String {
     }
 }
 
-/// `index 7 of term 3`.
+/// Formats a log entry as `index 7 of term 3`.
 pub(super) fn entry(index: u64, term: u64) -> String {
     format!("index {index} of term {term}")
 }

@@ -1,21 +1,21 @@
-//! The words of a node's trace: what each of them means.
+//! Parses the keywords and message ids that appear in a Raft trace.
 
 use super::event::{Basis, By, Message, Outcome, Role, Stage};
 
-/// A message's id in a trace: `<member>/<incarnation>/<Lamport stamp of its frame>`, the same at
-/// both ends.
+/// The id of a message in a trace, identical at sender and receiver:
+/// `<member>/<incarnation>/<Lamport stamp of its frame>`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MessageId<'a> {
-    /// The member that sent it.
+    /// The member that sent the message.
     pub member: &'a str,
-    /// In which of its lives.
+    /// The sender's incarnation.
     pub incarnation: u64,
     /// The Lamport stamp of the frame.
     pub stamp: u64,
 }
 
 impl MessageId<'_> {
-    /// Reads an id; `None` if it is none.
+    /// Parses a message id, or returns `None` if `text` is malformed.
     pub fn read(text: &str) -> Option<MessageId<'_>> {
         let (rest, stamp) = text.rsplit_once('/')?;
         let (member, incarnation) = rest.rsplit_once('/')?;
@@ -28,7 +28,7 @@ impl MessageId<'_> {
 }
 
 impl Role {
-    /// The role of this name; `None` for one of a later version.
+    /// Parses a role name. Returns `None` for a role from a newer trace version.
     pub fn of_word(text: &str) -> Option<Role> {
         Some(match text {
             "follower" => Role::Follower,
@@ -42,7 +42,7 @@ impl Role {
 }
 
 impl By {
-    /// What `by` of a commit says.
+    /// Parses the `by` field of a commit event.
     pub fn of_word(text: &str) -> By {
         match text {
             "count" => By::Count,
@@ -55,7 +55,7 @@ impl By {
 }
 
 impl Stage {
-    /// What `stage` of a configuration says.
+    /// Parses the `stage` field of a configuration event.
     pub fn of_word(text: &str) -> Stage {
         match text {
             "appended" => Stage::Appended,
@@ -67,7 +67,7 @@ impl Stage {
 }
 
 impl Outcome {
-    /// What `outcome` of an answer says; `None` for one of a later version.
+    /// Parses the `outcome` field of a response. Returns `None` for a value from a newer version.
     pub fn of_word(text: &str) -> Option<Outcome> {
         Some(match text {
             "ok" => Outcome::Ok,
@@ -79,7 +79,7 @@ impl Outcome {
 }
 
 impl Basis {
-    /// What `basis` of a read says.
+    /// Parses the `basis` field of a read event.
     pub fn of_word(text: &str) -> Basis {
         match text {
             "read-index" => Basis::ReadIndex,
@@ -91,7 +91,7 @@ impl Basis {
 }
 
 impl Message {
-    /// What `m` of a message says.
+    /// Parses the `m` field of a send or receive event.
     pub fn of_word(text: &str) -> Message {
         match text {
             "vote" => Message::Vote,

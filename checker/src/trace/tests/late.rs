@@ -1,4 +1,4 @@
-//! K4 and K7: reads that meet no writer, and replicas that never agree.
+//! Tests rules K4 (a read sees the last acknowledged put) and K7 (replicas converge).
 
 use std::collections::BTreeSet;
 
@@ -31,7 +31,7 @@ fn k4_a_read_meets_the_last_put_that_was_answered_before_it() {
     check(SOUND, &met, &[]);
 }
 
-/// A replica that missed a write, judged after a quiet time up to this moment.
+/// Returns the rules that a scenario violates, given a quiet period that ends at `until_ms`.
 fn after(
     story: &str,
     anti_entropy: bool,

@@ -1,4 +1,5 @@
-//! Every rule both ways, on small traces made for it, and what a hostile or damaged file does.
+//! Tests the quorum trace rules on small handwritten traces that satisfy or violate each rule, and
+//! on damaged or malformed files.
 
 mod late;
 mod notation;
@@ -10,17 +11,17 @@ mod writes;
 use self::notation::{Settings, traces};
 use super::{Conditions, NodeTraces, Violation};
 
-/// The rules that `traces` break, all nodes having ended.
+/// Returns the violations in `traces`, assuming that all nodes have exited.
 fn broken(traces: &NodeTraces) -> Vec<Violation> {
     traces.check(&settled())
 }
 
-/// All nodes have ended, and the history began with the clock.
+/// Returns check conditions in which all nodes have exited and the history starts at time 0.
 fn settled() -> Conditions {
     Conditions { settled: true, ..Conditions::default() }
 }
 
-/// The names of the rules that traces in short form break.
+/// Asserts that a scenario violates exactly the `expected` rules.
 #[track_caller]
 fn check(settings: Settings, story: &str, expected: &[&str]) {
     let violations = broken(&traces(settings, story));

@@ -1,9 +1,9 @@
-//! Traces in a notation that fits on a line, written as the nodes write them and read by the
-//! reader.
+//! A compact notation for quorum store test scenarios, which expands to the traces that nodes would
+//! write.
 //!
-//! Each row is `<node> <event>`, in an order in which it could have happened: the row's number is
-//! its Lamport stamp and its time in milliseconds. Every node starts before the first row. A
-//! version is `counter@node`, of that node's first life.
+//! Each row is `<node> <event>`, in a possible order of execution. The row number is both its
+//! Lamport timestamp and its time in milliseconds. Every node starts before the first row. A
+//! version is `counter@node`, from that node's first incarnation.
 //!
 //! ```text
 //! n1 assign 1 k 5@n1 17            n1 get 2 k n1=5@n1 n2=-
@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 
 use crate::trace::NodeTraces;
 
-/// What all nodes are started with.
+/// Quorum configuration shared by all nodes of a scenario.
 #[derive(Clone, Copy)]
 pub(super) struct Settings {
     pub(super) n: u64,
@@ -31,17 +31,17 @@ pub(super) struct Settings {
     pub(super) reaping: &'static str,
 }
 
-/// A majority everywhere, with write-back.
+/// Majority read and write quorums, with write-back.
 pub(super) const SOUND: Settings = Settings { n: 3, r: 2, w: 2, write_back: true, reaping: "safe" };
 
-/// The fastest and least safe.
+/// Quorums of one, without write-back: the fastest and least safe configuration.
 pub(super) const WEAK: Settings =
     Settings { n: 3, r: 1, w: 1, write_back: false, reaping: "grace" };
 
-/// The nodes of every story.
+/// Names of the nodes in every scenario.
 pub(super) const NODES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 
-/// The text of each node's trace.
+/// Expands a scenario into the trace text of each node.
 pub(super) fn texts(settings: Settings, story: &str) -> BTreeMap<&'static str, String> {
     let mut writers: BTreeMap<&str, Writer> =
         NODES.into_iter().map(|node| (node, Writer::new(node))).collect();
@@ -56,7 +56,7 @@ pub(super) fn texts(settings: Settings, story: &str) -> BTreeMap<&'static str, S
     writers.into_iter().map(|(node, writer)| (node, writer.text)).collect()
 }
 
-/// The traces of a story.
+/// Expands a scenario and parses the resulting traces.
 pub(super) fn traces(settings: Settings, story: &str) -> NodeTraces {
     let mut traces = NodeTraces::default();
     for (node, text) in texts(settings, story) {

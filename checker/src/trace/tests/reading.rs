@@ -1,4 +1,4 @@
-//! The reader: what it takes, what it passes over, and what it refuses with its line.
+//! Tests which lines the trace parser accepts, ignores or rejects, and the errors that it reports.
 
 use std::io;
 
@@ -22,7 +22,7 @@ fn n_events(traces: &NodeTraces) -> usize {
     traces.nodes.values().map(|trace| trace.events.len()).sum()
 }
 
-/// The trace of n1 in `STORY`.
+/// Returns the trace of n1 in `SCENARIO`.
 fn text() -> String {
     texts(SOUND, STORY).remove("n1").expect("n1 is a node of every story")
 }
@@ -35,13 +35,14 @@ fn check_error(text: &str, expected: &str) {
     assert!(traces.has("n1"), "a trace that cannot be read is not a missing one");
 }
 
-/// The node's own test prints the same file: it holds writer and reader together.
+/// The node's own tests check its output against the same file, which keeps writer and parser in
+/// sync.
 #[test]
 fn reads_every_kind_of_the_nodes_golden_trace() {
     let golden = include_str!("../../../../node/tests/golden/trace.jsonl");
     let traces = read(golden.as_bytes());
     assert_eq!(traces.errors().count(), 0);
-    // Hints and repairs count towards nothing, so no rule asks for them.
+    // No rule uses hint or repair events, so the parser drops them.
     let is_asked_for = |line: &&str| {
         !["hint_store", "hint_send", "repair"]
             .iter()

@@ -1,11 +1,10 @@
-//! Each rule: stories that break it, and stories that nearly do. A story that breaks one rule keeps
-//! the others.
+//! Scenarios that violate a quorum trace rule, paired with near misses that do not.
 
 use super::notation::{SOUND, Settings, WEAK, texts, traces};
 use super::{broken, check};
 use crate::trace::{Conditions, NodeTraces};
 
-/// A put on n1, durable on n1 and n2, and a get of it by n3 that writes it back.
+/// Scenario with a put that is durable on n1 and n2, and a get on n3 that writes it back.
 const GOOD: &str = "
     n1 assign 1 k 1@n1 17
     n1 put k 1@n1 17
@@ -23,7 +22,7 @@ fn a_put_and_a_get_of_it_keep_every_rule() {
     check(SOUND, "", &[]);
 }
 
-/// All nodes may be killed at any moment.
+/// Every prefix is a legal trace, because all nodes may be killed at any moment.
 #[test]
 fn every_prefix_of_a_good_story_keeps_every_rule() {
     let rows: Vec<&str> = GOOD.lines().collect();
@@ -133,8 +132,7 @@ fn k2_a_restarted_replica_finds_again_what_it_held() {
     check(SOUND, &kept.replace("n1 found k 2@n1 17", ""), &["trace K2"]);
 }
 
-/// The replica was durable on a newer version than its killed life told of: nothing depends on the
-/// line that is missing.
+/// A replica may be killed after persisting a version but before tracing it.
 #[test]
 fn k2_a_restarted_replica_may_find_more_than_it_told() {
     let more = "
@@ -146,7 +144,7 @@ fn k2_a_restarted_replica_may_find_more_than_it_told() {
     check(SOUND, more, &[]);
 }
 
-/// Start and replay are one batch: a second kill may meet it anywhere.
+/// The start and replay events are written as one batch, which a second kill may cut anywhere.
 #[test]
 fn k2_a_replica_killed_again_during_its_replay_has_lost_nothing() {
     let killed_twice = "
@@ -187,7 +185,7 @@ fn k3_a_version_stands_for_one_value() {
     check(SOUND, two_replicas, &["trace K3"]);
 }
 
-/// The two newest versions are held by all, so that no write-back is due.
+/// Scenario in which a majority holds the newest version, so that no write-back is needed.
 const HELD: &str = "
     n1 put k 1@n1 17
     n2 put k 1@n1 17
@@ -269,12 +267,12 @@ fn k5_what_too_few_hold_is_made_durable_on_w_replicas_first() {
     check(SOUND, &unacknowledged, &[]);
     let early = marked.replace("ok 1@n1 n2", "ok 1@n1 n2,n3") + "\nn3 put k 1@n1 17";
     check(SOUND, &early, &["trace K5"]);
-    // With W=1 the one that replied is enough, unsound as that is.
+    // With W=1 the replying replica alone satisfies the rule, although that is unsafe.
     check(Settings { r: 1, w: 1, write_back: true, ..SOUND }, &marked, &[]);
 }
 
-/// N=5, R=4: the well-known bound N - R + 1 = 2 lets a later put, which reads 3 versions, miss both
-/// holders.
+/// With N=5 and R=4, the usual bound of N - R + 1 = 2 holders is too low: a later put reads the
+/// versions of 3 replicas and may miss both.
 #[test]
 fn k5_a_write_back_is_skipped_only_if_every_majority_meets_a_holder() {
     let settings = Settings { n: 5, r: 4, w: 3, ..SOUND };
@@ -374,8 +372,8 @@ fn of_nodes_that_still_ran_a_missing_event_means_nothing() {
     assert_eq!(violation.rule, "trace K2");
 }
 
-/// What was started again below its own last stamps: of such a cluster a smaller stamp is no
-/// earlier event either.
+/// If a node restarts below its last Lamport timestamp, a lower timestamp does not imply an earlier
+/// event.
 #[test]
 fn stamps_that_go_back_order_nothing() {
     let early = "
@@ -397,8 +395,8 @@ fn stamps_that_go_back_order_nothing() {
     assert_eq!(broken(&traces), []);
 }
 
-/// Nodes do not follow stamps past 2^53, which only a lying client sends: from there on a smaller
-/// stamp is no earlier event.
+/// Nodes ignore Lamport timestamps above 2^53, which only a faulty client sends. Beyond that limit,
+/// a lower timestamp does not imply an earlier event.
 #[test]
 fn stamps_that_nodes_do_not_believe_order_nothing() {
     let early = "

@@ -1,4 +1,4 @@
-//! Tombstones that go, and version vectors: what K2 must let pass, and what it must not.
+//! Tests what rule K2 allows and forbids with reaped tombstones and version vectors.
 
 use super::check;
 use super::notation::{SOUND, Settings};
@@ -142,7 +142,7 @@ fn a_write_counts_all_that_the_writes_it_counts_had_seen() {
     let and = |then: &str| format!("{before}{then}");
     check(SOUND, &and("n3 assign 1 k 3@n3 c n1:1 n2:2 n3:3"), &[]);
     check(SOUND, &and("n3 assign 1 k 3@n3 c n2:2 n3:3"), &["trace K2"]);
-    // It saw the first alone, or a write of the second node that came before that one.
+    // The third write saw only the first, or only an earlier write of n2.
     check(SOUND, &and("n3 assign 1 k 3@n3 c n1:1 n3:3"), &[]);
     check(SOUND, &and("n3 assign 1 k 3@n3 c n2:1 n3:3"), &[]);
     check(SOUND, &and("n3 assign 1 other 3@n3 c n2:2 n3:3"), &[]);

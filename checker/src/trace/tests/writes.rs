@@ -1,4 +1,4 @@
-//! K8, K9 and K10: what becomes of a write between the client's request and its answer.
+//! Tests rules K8, K9 and K10, which cover how a client's write is assigned its version.
 
 use super::notation::{NODES, SOUND, Settings, WEAK, texts, traces};
 use super::{broken, check};
@@ -12,7 +12,7 @@ fn k8_an_operation_has_one_version() {
     check(SOUND, again, &["trace K8"]);
     check(WEAK, again, &["trace K8"]);
     check(SOUND, &again.replace("2@n1", "1@n1"), &[]);
-    // A write that is sent again blindly is another operation, and so is one of another life.
+    // A blind retry is a separate operation, as is the same number in another incarnation.
     check(SOUND, &again.replace("n1 assign 1 k 2", "n1 assign 2 k 2"), &[]);
     check(SOUND, &again.replace("n1 assign 1 k 2", "n1 restart\n n1 assign 1 k 2"), &[]);
     check(SOUND, &again.replace("n1 assign 1 k 2@n1", "n2 assign 1 k 2@n2"), &[]);
@@ -29,7 +29,7 @@ fn k8_an_answer_names_the_version_that_was_made() {
     check(SOUND, &answered.replace("unknown 2@n1", "unknown -"), &[]);
 }
 
-/// Version 5 of a key is acknowledged in row 4, and another put gets version 3.
+/// Scenario in which version 5 of a key is acknowledged in row 4, and a later put gets version 3.
 const BEHIND: &str = "
     n1 assign 1 k 5@n1 17 since=1
     n1 put k 5@n1 17
@@ -73,7 +73,7 @@ fn k9_is_asked_only_of_what_promises_it() {
         assert_eq!(judged(SOUND, versions), ["trace K9"]);
         assert_eq!(judged(Settings { reaping: "never", ..SOUND }, versions), ["trace K9"]);
         assert_eq!(judged(Settings { reaping: "grace", ..SOUND }, versions), [""; 0]);
-        // One replica of three, and a majority that may be the other two.
+        // With W=1, a majority may consist of the two replicas that lack the write.
         assert_eq!(judged(Settings { w: 1, ..SOUND }, versions), [""; 0]);
     }
     for versions in ["wall-clock", "hlc", "coordinator-local", "of-a-later-release"] {
@@ -81,7 +81,7 @@ fn k9_is_asked_only_of_what_promises_it() {
     }
 }
 
-/// n2 holds the version before n1 made it, by their clocks.
+/// According to the clocks, n2 stores the version before n1 assigns it.
 #[test]
 fn k9_nothing_is_said_while_clocks_differ() {
     let texts = texts(SOUND, BEHIND);
@@ -94,7 +94,7 @@ fn k9_nothing_is_said_while_clocks_differ() {
     assert_eq!(broken(&traces), []);
 }
 
-/// n1 made versions 1 and 2, and n2 holds version 1 under another key.
+/// Scenario in which n1 assigns versions 1 and 2, and n2 stores version 1 under another key.
 const UNASKED: &str = "
     n1 assign 1 k 1@n1 17
     n1 assign 2 k 2@n1 18
@@ -114,10 +114,10 @@ fn k10_a_replica_holds_what_a_client_asked_for() {
 
 #[test]
 fn k10_nobody_is_accused_for_lines_that_are_missing() {
-    // The trace of n1 may lack its tail, or begin later than its data.
+    // The trace of n1 may be truncated, or may start after its data was written.
     check(SOUND, &UNASKED.replace("j 1@n1", "j 3@n1"), &[]);
     check(SOUND, "n2 put j 1@n1 17", &[]);
-    // What n1 finds in its log it had made before it was killed.
+    // A version that n1 recovers from its log was assigned before the kill.
     check(SOUND, &UNASKED.replace("n2 put", "n1 restart\n n1 found j 1@n1 17\n n2 put"), &[]);
     check(SOUND, &UNASKED.replace("n2 put", "n2 restart\n n2 found"), &["trace K10"]);
 }

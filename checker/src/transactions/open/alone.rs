@@ -1,8 +1,9 @@
-//! A few transactions of such a history as a history of their own.
+//! Projects a history with ambiguous reads onto a subset of its transactions.
 //!
-//! What the others did is left out: what they appended from lists, and a read that may come from
-//! one of them as a whole. So an order of all transactions is also one of the few, and a level that
-//! they break is broken by the whole history.
+//! The effects of the other transactions are removed: their elements are dropped from lists, and a
+//! read that may have observed one of them is dropped entirely. Any valid order of the whole
+//! history is then valid for the subset, so a level that the subset violates is violated by the
+//! whole history.
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
@@ -12,7 +13,7 @@ use crate::transactions::data::{Builder, Ended, Key, Outcome, Transactions, Valu
 use crate::transactions::level::{Isolation, Level, Order};
 use crate::transactions::lines::lines_of;
 
-/// The transactions at these places, which are in order.
+/// Returns the sub-history of the transactions `txns`, which must be sorted.
 pub(in crate::transactions) fn alone(
     all: &Transactions,
     script: &Script,
@@ -31,7 +32,7 @@ pub(in crate::transactions) fn alone(
     part.deleted = names.held(&script.deleted);
     for &place in places {
         let one = all.transactions[place as usize];
-        // Two reads that differ break the level, from whichever write they came.
+        // A non-repeatable read violates the level whichever writes it observed, so keep it.
         let unsteady = Unsteady::of(all, script, level, place).map(|unsteady| unsteady.key);
         let steps = script.steps(place).iter().filter_map(|(key, act)| {
             let act = match unsteady == Some(*key) {
@@ -60,7 +61,7 @@ pub(in crate::transactions) fn alone(
     Some((alone, part))
 }
 
-/// Such transactions as a history file of their own.
+/// Formats a history with extended operations as JSON lines.
 pub(super) fn lines(all: &Transactions, script: &Script) -> String {
     let held = |held: &Held| match held {
         Held::Nothing => "null".to_owned(),
@@ -90,7 +91,7 @@ pub(super) fn lines(all: &Transactions, script: &Script) -> String {
     })
 }
 
-/// The numbers of keys and values in the part.
+/// Maps the key and value ids of a history to those of its sub-history.
 struct Names<'n> {
     all: &'n Transactions,
     builder: Builder,
@@ -130,15 +131,15 @@ impl Names<'_> {
     }
 }
 
-/// What the others may have done to the keys that are read.
+/// The writes of excluded transactions to the keys that the kept transactions read.
 struct Changes<'c> {
     all: &'c Transactions,
     level: Level,
-    /// By whom, and what.
+    /// For each key, the excluded transactions that modify it, with their operations.
     others: FxHashMap<Key, Vec<(u32, &'c Act)>>,
-    /// When those that are kept wrote each key, and had ended.
+    /// For each key, the completion and invocation times of its kept, successful writers.
     ended: FxHashMap<Key, Vec<[u64; 2]>>,
-    /// Elements that were appended by one of those that are kept, and by another one.
+    /// Elements that both a kept and an excluded transaction appended.
     shared: FxHashSet<(Key, Value)>,
     foreign: FxHashSet<(Key, Value)>,
 }
@@ -185,7 +186,7 @@ impl<'c> Changes<'c> {
                 steps.iter().enumerate().filter(|(_, (_, act))| act.changes())
             {
                 let Some(others) = changes.others.get_mut(key) else { continue };
-                // What its own transaction replaced is seen by nobody else.
+                // A write that its own transaction overwrites is invisible from read committed up.
                 let is_replaced = steps[number + 1..]
                     .iter()
                     .any(|(other, act)| other == key && matches!(act, Act::Write(_) | Act::Delete));
@@ -209,13 +210,14 @@ impl<'c> Changes<'c> {
         changes
     }
 
-    /// A step without what others may have left; `None` for a read that says nothing then.
+    /// Returns `op` without the effects of excluded transactions, or `None` for a read that must be
+    /// dropped.
     fn kept(&self, script: &Script, reader: u32, key: Key, act: &Act) -> Option<Act> {
         let Some(seen) = script.seen(act) else { return Some(act.clone()) };
         if let Some(left) = self.seen_alone(script, reader, key, &seen) {
             return Some(if act.changes() { act.clone() } else { Act::Read(left) });
         }
-        // An increment stays without its result.
+        // Keep an increment, but drop its result.
         let mut act = act.clone();
         act.forget_result();
         act.changes().then_some(act)
@@ -245,8 +247,8 @@ impl<'c> Changes<'c> {
         Some(of_list(&own))
     }
 
-    /// Whether a reader may have seen what another transaction left. In real time it saw nothing of
-    /// a later one, and nothing that had been replaced before it began.
+    /// Returns whether `reader` may have observed the write of `other`. Under real-time order, it
+    /// cannot observe a later transaction or a write that was overwritten before it began.
     fn may_be_seen(&self, other: u32, reader: u32, key: Key) -> bool {
         let [one, reader] = [other, reader].map(|place| &self.all.transactions[place as usize]);
         let Level { isolation, order } = self.level;

@@ -1,7 +1,8 @@
-//! Judges one level of a history in which several transactions may have left what a read saw.
+//! Checks one level of a history with ambiguous reads, which have several candidate writers.
 //!
-//! First counts what is certain: the history without the reads that are open. What breaks a level
-//! there breaks it whatever they saw. Then an order is searched that explains the open reads, too.
+//! The history is first checked without its ambiguous reads; a violation found there stands
+//! whichever writes they observed. Then a search looks for an order that also explains the
+//! ambiguous reads.
 
 use std::rc::Rc;
 
@@ -21,30 +22,32 @@ use crate::transactions::visible::visible;
 use crate::transactions::witness::witness;
 use crate::transactions::words::Violation;
 
-/// What is known of a level.
+/// The result of checking one level of a history with ambiguous reads.
 pub(super) enum Answer {
-    /// It holds, as this order of its points shows.
+    /// The level holds, as this order of the graph's vertices shows.
     Holds(Vec<u32>),
-    /// It is broken by some of these transactions, with what is wrong with them if that is certain.
+    /// Some of these transactions violate the level. Includes the anomaly, if it is certain.
     Broken(Vec<u32>, Option<Violation>),
     Unknown,
 }
 
-/// A way to judge levels of one history.
+/// Decides levels of one history by graph search, reusing work between levels.
 pub(super) struct Deciding<'d> {
     pub(super) whole: &'d Transactions,
     pub(super) script: &'d Script,
-    /// Whether to tell what breaks a level where that is certain.
+    /// Whether to build a witness and an explanation for a certain violation.
     pub(super) explains: bool,
-    /// An order of transactions that nearly explains what was read, as soon as one is known.
+    /// A transaction order that explains most reads, used as a search hint; empty until one is
+    /// known.
     pub(super) likely: Vec<u32>,
-    /// Transactions that probably break the level that was judged last, where that stayed open.
+    /// Transactions that probably violate the last checked level, if it stayed undecided.
     pub(super) suspects: Vec<u32>,
-    /// The last versions that were made, with the levels that they are for.
+    /// The most recent unique-write histories, each with the level properties that it was built
+    /// for.
     pub(super) kept: Vec<(Matters, Rc<Versions>)>,
 }
 
-/// Versions that are kept: the levels that keep real time have one, the others another.
+/// Number of cached unique-write histories: one for real-time levels and one for the rest.
 const KEPT_MAX: usize = 2;
 
 impl Deciding<'_> {
@@ -59,7 +62,7 @@ impl Deciding<'_> {
         Some(made)
     }
 
-    /// Judges a level. Each step of `effort` is about an edge that is looked at.
+    /// Checks one level. A step of `budget` is roughly one edge visit.
     pub(super) fn judge(&mut self, level: Level, effort: &mut Effort<'_>) -> Answer {
         self.suspects.clear();
         let Some(versions) = self.versions(level, effort) else { return Answer::Unknown };
@@ -90,8 +93,10 @@ impl Deciding<'_> {
         }
     }
 
+    /// Checks prefix consistency or a stronger level by searching for a total order.
+    ///
     /// # Errors
-    /// What is broken for certain.
+    /// Returns the cause of a violation that does not depend on the ambiguous reads.
     fn in_order(
         &mut self,
         facts: &Facts<'_>,
@@ -108,7 +113,7 @@ impl Deciding<'_> {
             return Err(Breach::Circle);
         }
         if level.order != Order::RealTime {
-            // An order that keeps real time as well is found much sooner.
+            // An order that also respects real time is found much faster.
             let points = points.in_time();
             let graph = points.graph(&[]);
             let searched = order::search(&points, &graph, versions, true, &mut effort.left);
@@ -134,8 +139,10 @@ impl Deciding<'_> {
         searched.found
     }
 
+    /// Checks a level below prefix consistency with the visibility rules.
+    ///
     /// # Errors
-    /// What is broken for certain.
+    /// Returns the cause of a violation that does not depend on the ambiguous reads.
     fn by_sight(
         &self,
         facts: &Facts<'_>,
@@ -157,8 +164,8 @@ impl Deciding<'_> {
         Ok(sight::search(&points, &points.graph(&seen.forced), versions, &likely, &mut effort.left))
     }
 
-    /// For each open read the source that it had if the reads of each transaction saw one moment of
-    /// the likely order, the latest that fits all of them.
+    /// Guesses the source of each ambiguous read, assuming that each transaction read from the
+    /// latest snapshot of `likely_order` that matches all its reads.
     fn sources(&self, versions: &Versions) -> Vec<usize> {
         let mut sources = vec![0; versions.open.len()];
         let mut past = Past::default();
@@ -179,7 +186,7 @@ impl Deciding<'_> {
     }
 }
 
-/// The order without points that only help, and without transactions that did not happen.
+/// Removes auxiliary vertices and uncommitted transactions from `order`.
 fn of_transactions(facts: &Facts<'_>, level: Level, mut order: Vec<u32>) -> Vec<u32> {
     let has_snapshots = matches!(level.isolation, Isolation::Prefix | Isolation::SnapshotIsolation);
     let n_points = if has_snapshots { 2 } else { 1 };

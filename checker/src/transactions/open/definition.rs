@@ -13,7 +13,7 @@ use crate::transactions::effort::Effort;
 use crate::transactions::level::{Isolation, Level, Order};
 use crate::transactions::start::starts;
 
-/// With more transactions than this, trying all orders takes too long.
+/// The largest number of transactions for which trying all orders is feasible.
 pub(super) const MOST: usize = 6;
 
 /// Returns whether `level` holds for a few transactions that only read, write and append unique
@@ -28,7 +28,7 @@ pub(in crate::transactions) fn holds_by_definition(all: &Transactions, level: Le
     holds(&all, &script, level, &mut Effort::endless()) == Some(true)
 }
 
-/// Whether the level holds; `None` if that takes more than `effort` steps.
+/// Returns whether `level` holds, or `None` if the budget runs out.
 pub(super) fn holds(
     all: &Transactions,
     script: &Script,
@@ -38,7 +38,8 @@ pub(super) fn holds(
     order(all, script, level, effort).map(|order| order.is_some())
 }
 
-/// The order of commits that keeps the level, if there is one; `None` if it takes too long.
+/// Returns a commit order that satisfies `level`, if one exists. The outer `None` means that the
+/// budget ran out.
 pub(super) fn order(
     all: &Transactions,
     script: &Script,
@@ -52,7 +53,7 @@ pub(super) fn order(
     Some(found.then_some(trial.order))
 }
 
-/// Whether this order of commits keeps the level.
+/// Returns whether this commit order satisfies `level`.
 pub(super) fn keeps(all: &Transactions, script: &Script, level: Level, order: &[u32]) -> bool {
     let mut trial = Trial { all, script, level, order: Vec::new(), left_by: Vec::new() };
     for (number, &place) in order.iter().enumerate() {
@@ -66,8 +67,8 @@ pub(super) fn keeps(all: &Transactions, script: &Script, level: Level, order: &[
     trial.keeps(&mut Effort::endless()).unwrap_or(false)
 }
 
-/// Whether a list is the one that was there, between whose elements those that were undone may
-/// stand, each once.
+/// Returns whether `list` equals `expected`, allowing each `aborted` element to be interspersed
+/// once.
 fn is_with(list: &[Value], there: &[Value], undone: &[Value]) -> bool {
     let Some((first, rest)) = list.split_first() else { return there.is_empty() };
     if there.first() == Some(first) && is_with(rest, &there[1..], undone) {
@@ -77,17 +78,17 @@ fn is_with(list: &[Value], there: &[Value], undone: &[Value]) -> bool {
     is_with(rest, there, &[&undone[..place], &undone[place + 1..]].concat())
 }
 
-/// An order of commits, as far as it is chosen.
+/// A commit order under construction by backtracking.
 struct Trial<'t> {
     all: &'t Transactions,
     script: &'t Script,
     level: Level,
     order: Vec<u32>,
-    /// What each transaction left in the keys that it changed.
+    /// For each transaction in `order`, the resulting state of every key that it modified.
     left_by: Vec<Vec<(Key, Held)>>,
 }
 
-/// A read of what others left: by whom, as which step, of what, and who may have left it.
+/// An external read and the transactions that it may have read from (`None` for the initial state).
 struct Source {
     reader: usize,
     step: usize,
@@ -95,15 +96,15 @@ struct Source {
     writers: Vec<Option<usize>>,
 }
 
-/// Which source each read has.
+/// The writer that was chosen for one read.
 struct Chosen<'c> {
     source: &'c Source,
     writer: Option<usize>,
 }
 
 impl Trial<'_> {
-    /// Whether some order of these transactions after the chosen ones keeps the level, which is
-    /// chosen then. Those of unknown outcome may be missing.
+    /// Tries to extend the order with the `remaining` transactions so that it satisfies the level,
+    /// and keeps the extension on success. Indeterminate transactions may be omitted.
     fn any_order(&mut self, left: &[u32], effort: &mut Effort<'_>) -> Option<bool> {
         effort.spend(1)?;
         let is_ok = |place: &u32| self.all.transactions[*place as usize].outcome == Outcome::Ok;
@@ -129,7 +130,7 @@ impl Trial<'_> {
         Some(false)
     }
 
-    /// Whether the first transaction is before the second outside of this order.
+    /// Returns whether session or real-time order puts `first` before `second`.
     fn is_before(&self, first: u32, second: u32) -> bool {
         let [one, two] = [first, second].map(|place| &self.all.transactions[place as usize]);
         let same_client = did_before(self.all, first, second);
@@ -141,14 +142,15 @@ impl Trial<'_> {
         }
     }
 
-    /// What a key holds after the first transactions of the order.
+    /// Returns the state of `key` after the first `n_first` transactions of the order.
     fn held(&self, key: Key, n_first: usize) -> Held {
         let mut before = self.left_by[..n_first].iter().rev().flatten();
         let found = before.find(|(other, _)| *other == key);
         found.map_or_else(|| self.script.first(key), |(_, held)| held.clone())
     }
 
-    /// What a transaction leaves if it comes next; `None` if it cannot do what it did.
+    /// Returns the key states that `txn` produces if it runs next, or `None` if one of its
+    /// operations cannot be applied.
     fn states_after(&self, place: u32) -> Option<Vec<(Key, Held)>> {
         let mut states: Vec<(Key, Held)> = Vec::new();
         for (key, act) in self.script.steps(place).iter().filter(|(_, act)| act.changes()) {
@@ -181,7 +183,7 @@ impl Trial<'_> {
         }
     }
 
-    /// Who may have left what each read saw; `None` if nobody may.
+    /// Returns the candidate writers of each read, or `None` if some read has none.
     fn sources(&self) -> Option<Vec<Source>> {
         let mut sources = Vec::new();
         for (reader, &place) in self.order.iter().enumerate() {
@@ -191,7 +193,7 @@ impl Trial<'_> {
             let steps = self.script.steps(place);
             for (step, (key, act)) in steps.iter().enumerate() {
                 let Some(seen) = self.script.seen(act) else { continue };
-                // An increment sees what it left itself.
+                // The result of an increment includes its own effect.
                 let end = step + usize::from(act.changes());
                 let own: Vec<&Act> = steps[..end]
                     .iter()
@@ -250,7 +252,7 @@ impl Trial<'_> {
         Some(false)
     }
 
-    /// No read misses what the level shows to it.
+    /// Checks that no read misses a write that the level makes visible to it.
     fn isolated(&self, chosen: &[Chosen<'_>]) -> bool {
         let n = self.order.len();
         let reads_from = |reader: usize, writer: usize| {
@@ -301,7 +303,7 @@ impl Trial<'_> {
         })
     }
 
-    /// Whatever was read was there at some time, or was undone.
+    /// Checks that every observed state existed at some point or stems from an aborted write.
     fn states_exist(&self) -> bool {
         let ended = self
             .order
@@ -319,7 +321,7 @@ impl Trial<'_> {
             .filter(|(other, act)| *other == key && act.changes())
             .map(|(_, act)| act)
             .collect();
-        // What was done on top of such a step may have been seen as well.
+        // A state built on top of an aborted operation may have been observed too.
         let is_dirty = |act: &&Act| match act {
             Act::Write(held) => held == seen,
             Act::Delete => self.script.deleted == *seen || matches!(seen, Held::List(_)),

@@ -1,4 +1,4 @@
-//! The fewest transactions that break a level by themselves.
+//! Shrinks a violation in a history with ambiguous reads to a small, self-contained witness.
 
 use super::alone::alone;
 use super::script::{Act, Script};
@@ -7,15 +7,16 @@ use crate::transactions::effort::Stop;
 use crate::transactions::level::Level;
 use crate::transactions::witness::smaller;
 
-/// Transactions that break a level, and they alone as a history.
+/// A minimised set of transactions that violates a level, and its sub-history.
 pub(super) struct Fewest {
     pub(super) places: Vec<u32>,
     pub(super) all: Transactions,
     pub(super) script: Script,
 }
 
-/// The suspects are probably among them. With `also_all`, all are tried where they are not. `None`
-/// if no part of the history is known to break the level.
+/// Looks for a small violating sub-history, starting from `suspects`. If that fails and
+/// `fall_back_to_all` is set, it starts from the whole history. Returns `None` if no violating
+/// sub-history is found.
 pub(super) fn fewest(
     all: &Transactions,
     script: &Script,
@@ -45,7 +46,7 @@ pub(super) fn fewest(
         wider = (0..all.len() as u32).collect();
         found = tried(&wider);
     }
-    // The few are a history of their own, so that the next ones are taken from them, not from all.
+    // Shrink from this sub-history, which is cheaper than projecting the whole history each time.
     let (few, steps) = found?;
     let again = |places: &[u32]| {
         let (all, script) = alone(&few, &steps, level, places)?;
@@ -57,10 +58,10 @@ pub(super) fn fewest(
     Some(Fewest { places, all: few, script: steps })
 }
 
-/// How often the suspects are joined by those that touch what they read.
+/// Maximum number of times that the suspects are extended with writers of the keys they read.
 const ROUNDS: usize = 3;
 
-/// Others who wrote a key shortly before one of these transactions read it, or at the same time.
+/// Returns transactions that wrote a key shortly before, or while, one of `txns` read it.
 fn related(all: &Transactions, script: &Script, places: &[u32]) -> Vec<u32> {
     let mut related = Vec::new();
     for &place in places {

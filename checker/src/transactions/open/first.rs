@@ -1,4 +1,4 @@
-//! What registers may have held before the first transaction, where nobody says it.
+//! Infers possible initial values of keys when the history does not state them.
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
@@ -8,10 +8,10 @@ use crate::transactions::data::{Key, Outcome, Packed, Step, Transactions, Value}
 use crate::transactions::facts::{Facts, Read};
 use crate::transactions::writers::Writers;
 
-/// Starts that are tried, if registers showed several values too early.
+/// Maximum number of initial states to try when registers have several candidate values.
 const STARTS_MAX: usize = 8;
 
-/// Whether a register showed a value before any write of it had begun.
+/// Returns whether a register read returned a value before any write of that value was invoked.
 pub(in crate::transactions) fn reads_too_early(facts: &Facts<'_>) -> bool {
     let transactions = &facts.all.transactions;
     let is_seen_early = (0..facts.len() as u32).any(|reader| {
@@ -26,7 +26,7 @@ pub(in crate::transactions) fn reads_too_early(facts: &Facts<'_>) -> bool {
     is_seen_early || facts.faults.has_dirty_reads() && reads_dirty_too_early(facts.all)
 }
 
-/// The same for writes that nobody may see: they were replaced or undone.
+/// Returns whether a read returned an aborted or intermediate value before its write was invoked.
 fn reads_dirty_too_early(all: &Transactions) -> bool {
     let writers = Writers::of(all);
     all.transactions.iter().zip(0..).any(|(one, place)| {
@@ -43,17 +43,18 @@ fn reads_dirty_too_early(all: &Transactions) -> bool {
     })
 }
 
-/// What registers may have held at first.
+/// The candidate initial states of the store.
 #[derive(Default)]
 pub(in crate::transactions) struct Starts {
-    /// The likeliest first: the values that were read before any write of them had begun, at most one
-    /// for each register.
+    /// The candidates, most likely first. Each maps a register to a value that was read before any
+    /// write of that value was invoked.
     pub(in crate::transactions) values: Vec<FxHashMap<Key, Held>>,
-    /// Whether there are no more.
+    /// Whether `values` lists every candidate.
     pub(in crate::transactions) is_whole: bool,
 }
 
-/// A register that showed several values too early may have begun with any of them.
+/// Returns the candidate initial states. A register from which several values were read prematurely
+/// may have started with any of them.
 pub(in crate::transactions) fn first_values(all: &Transactions, script: &Script) -> Starts {
     let reads = early_reads(all, script).into_iter().map(|(key, held)| (key, held.clone()));
     let mut early: Vec<(Key, Held)> = reads.collect();
@@ -79,12 +80,13 @@ pub(in crate::transactions) fn first_values(all: &Transactions, script: &Script)
     Starts { values, is_whole }
 }
 
-/// What counters may have begun with that first showed a number which nobody can have counted up to
-/// by then: that number without what may have been added before.
+/// Returns candidate initial values for counters whose first observed value the increments so far
+/// cannot explain: that value minus each possible sum of earlier increments.
 fn early_counts(all: &Transactions, script: &Script) -> Vec<(Key, Held)> {
     let mut additions: FxHashMap<Key, Vec<(u32, i64)>> = FxHashMap::default();
     let mut is_other: FxHashSet<Key> = FxHashSet::default();
-    // The first number that each of them showed: when, to whom, and without its own additions.
+    // The first observation of each counter: its time, its reader, and the value without the
+    // reader's own increments.
     let mut shown: FxHashMap<Key, (u64, u32, i64)> = FxHashMap::default();
     for (place, (one, steps)) in (0..).zip(all.transactions.iter().zip(&script.transactions)) {
         let mut own: FxHashMap<Key, i64> = FxHashMap::default();
@@ -123,7 +125,7 @@ fn early_counts(all: &Transactions, script: &Script) -> Vec<(Key, Held)> {
             starts.extend(more);
             starts.sort_unstable();
             starts.dedup();
-            // So many may have been added that nobody can tell.
+            // Too many sums are possible to enumerate them all.
             if starts.len() > STARTS_MAX {
                 break;
             }
@@ -136,8 +138,8 @@ fn early_counts(all: &Transactions, script: &Script) -> Vec<(Key, Held)> {
     found
 }
 
-/// What registers showed before any write of it had begun, the earliest first. A register of which
-/// somebody read nothing began with nothing.
+/// Returns the register values that were read before any write of them was invoked, earliest first.
+/// A register that was ever read as null is taken to start empty.
 fn early_reads<'s>(all: &Transactions, script: &'s Script) -> Vec<(Key, &'s Held)> {
     let mut written: FxHashMap<(Key, &Held), u64> = FxHashMap::default();
     let mut is_other: FxHashSet<Key> = FxHashSet::default();
@@ -170,7 +172,8 @@ fn early_reads<'s>(all: &Transactions, script: &'s Script) -> Vec<(Key, &'s Held
     read.into_iter().map(|(_, key, held)| (key, held)).collect()
 }
 
-/// The same transactions without the reads of these values, which may come from two sources.
+/// Returns a copy of `history` without reads of the candidate initial values, which have two
+/// possible sources.
 pub(in crate::transactions) fn without_reads_of(
     all: &Transactions,
     starts: &[FxHashMap<Key, Held>],
@@ -190,7 +193,7 @@ pub(in crate::transactions) fn without_reads_of(
     others
 }
 
-/// Adds what lists held before, as far as reads show it: elements that nobody appended.
+/// Adds the initial contents of lists to `initial`: leading elements that no transaction appended.
 pub(in crate::transactions) fn with_elements(
     all: &Transactions,
     script: &Script,

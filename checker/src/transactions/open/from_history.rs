@@ -1,5 +1,4 @@
-//! Takes the steps of transactions from a history in which some are more than reads, writes and
-//! appends.
+//! Parses the micro-operations of a history that has more than reads, writes and appends.
 
 use std::collections::BTreeMap;
 
@@ -14,13 +13,13 @@ use crate::sorting::LightSort as _;
 use crate::transactions::data::{Builder, Key, Outcome, Refused, Transactions};
 use crate::transactions::from_history::ended;
 
-/// Steps that change nothing, as their names say.
+/// Names of unsupported micro-operations that are known to be read-only.
 const READS: [&str; 8] =
     ["rp", "scan", "range", "count", "read-all", "read-range", "read-predicate", "predicate-read"];
 
 const UNKNOWN: &str = "is not supported";
 
-/// The transactions of a history. `written` names the keys that are registers.
+/// Parses the transactions of `history`. `registers` names the keys that are written.
 pub(in crate::transactions) fn of_history(
     history: &History,
     builder: Builder,
@@ -67,13 +66,13 @@ pub(in crate::transactions) fn of_history(
 #[derive(Clone, Copy)]
 struct Place {
     transaction: u32,
-    /// How many steps came before.
+    /// Index of the micro-operation within its transaction.
     step: usize,
     line: u32,
     is_ok: bool,
 }
 
-/// What a transaction saw when it read all keys at once.
+/// The result of a predicate read that returned all keys.
 struct Rows {
     place: Place,
     held: FxHashMap<Key, Held>,
@@ -84,15 +83,17 @@ struct Reading<'r> {
     written: &'r FxHashSet<String>,
     script: Script,
     rows: Vec<Rows>,
-    /// The numbers that were returned to increments that were asked with one. If they differ from
-    /// each other and from the steps, they are results.
+    /// The responses to increments with an explicit delta, each with whether it differs from that
+    /// delta. If they vary and do not just echo the deltas, they are counter values.
     answers: FxHashSet<(i64, bool)>,
-    /// The lists and counters, where registers begin with a value: a delete leaves no such value.
+    /// The list and counter keys, if registers have an initial value, which makes deleting them
+    /// ambiguous.
     grown: FxHashSet<String>,
 }
 
 impl Reading<'_> {
-    /// What a step did, if that is anything; `None` for one that has another shape.
+    /// Parses a micro-operation. Returns `Some(None)` if it adds no operation and `None` if it is
+    /// malformed.
     fn step(
         &mut self,
         place: Place,
@@ -121,7 +122,7 @@ impl Reading<'_> {
         Some(Some((self.builder.key(name), act)))
     }
 
-    /// Why a step of a known name may have done something else.
+    /// Returns why a micro-operation with a known name cannot be interpreted safely, if so.
     fn doubt(&self, asked: [&str; 3], answered: [&str; 3]) -> Option<&'static str> {
         match Part::of(answered[0])? {
             Part::Delete if asked[2] != "null" => Some(
@@ -162,7 +163,7 @@ impl Reading<'_> {
     ) -> Option<Option<(Key, Act)>> {
         let called = name_of(what)?;
         let only_reads = READS.contains(&called);
-        // What matches "true" are all rows.
+        // The predicate "true" matches all rows.
         if called == "rp" && (name == "true" || name_of(name) == Some("true")) {
             let rows = if place.is_ok { self.rows(text) } else { Some(FxHashMap::default()) };
             if let Some(held) = rows {
@@ -183,10 +184,10 @@ impl Reading<'_> {
         Some(None)
     }
 
-    /// A map from keys to what they held.
+    /// Parses the result of a full scan into the state of each key.
     fn rows(&mut self, text: &str) -> Option<FxHashMap<Key, Held>> {
         let rows: BTreeMap<String, &RawValue> = serde_json::from_str(text).ok()?;
-        // Keys that are not texts stand in pairs.
+        // A map with non-string keys is encoded as a list of pairs.
         let pairs: Vec<[&RawValue; 2]> = match rows.get("map") {
             Some(pairs) if rows.len() == 1 => serde_json::from_str(pairs.get()).ok()?,
             _ => Vec::new(),
@@ -227,7 +228,7 @@ impl Reading<'_> {
     }
 }
 
-/// The keys that are appended to or incremented, as JSON text.
+/// Returns the keys that are appended to or incremented, as JSON text.
 fn grown(history: &History) -> FxHashSet<String> {
     let mut grown = FxHashSet::default();
     for operation in &history.operations {
@@ -240,7 +241,7 @@ fn grown(history: &History) -> FxHashSet<String> {
     grown
 }
 
-/// What is incremented holds numbers, and a missing one is the number that it begins with.
+/// Converts the values of incremented keys to numbers. The initial number is equivalent to null.
 fn count(script: &mut Script, builder: &Builder) {
     let zero = script.zero;
     let steps = script.transactions.iter().flatten();
@@ -257,8 +258,8 @@ fn count(script: &mut Script, builder: &Builder) {
     }
 }
 
-/// The increment that was asked for with one text and answered with another one; `None` if its step
-/// is not a number.
+/// Parses an increment from its request and response. Returns `None` if either is neither a number
+/// nor null.
 fn addition(asked: &str, answered: &str, is_ok: bool) -> Option<Addition> {
     let number = |text: &str| text.parse::<i64>().ok();
     let step = if asked == "null" { 1 } else { number(asked)? };

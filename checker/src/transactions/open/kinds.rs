@@ -1,4 +1,4 @@
-//! What kind of object each key is, and in which order the elements of deleted lists came.
+//! Classifies each key by its data type, and infers the element order of lists that get deleted.
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
@@ -6,27 +6,27 @@ use super::script::{Act, Held, Script, may_have_happened, of_list};
 use crate::transactions::data::{Key, Outcome, Transactions, Value};
 use crate::transactions::level::Isolation;
 
-/// What kind of object a key is.
+/// The data type of a key, which determines how it is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Register,
-    /// A list that only grows.
+    /// An append-only list.
     List,
-    /// A list that is deleted, too.
+    /// A list that is also deleted.
     Deleted,
-    /// What only the searches know that try orders: counters, and lists to which an element is
-    /// appended twice.
+    /// A key that only the order-enumerating searches can check, such as a counter or a list with a
+    /// repeated element.
     Other,
 }
 
 pub(super) struct Kinds {
     kinds: Vec<Kind>,
-    /// What a deleted list held before an element was appended, as far as somebody saw it.
+    /// For each element of a deleted list, the observed state of the list just before its append.
     before: FxHashMap<(Key, Value), Held>,
 }
 
 impl Kinds {
-    /// For levels of this isolation.
+    /// Classifies the keys for levels with the given `isolation`.
     pub(super) fn of(all: &Transactions, script: &Script, isolation: Isolation) -> Kinds {
         let mut appended = FxHashSet::default();
         let [mut is_list, mut is_written, mut is_deleted, mut is_other, mut is_dirty] =
@@ -55,9 +55,9 @@ impl Kinds {
         let kind = |number: usize| match () {
             () if is_other[number] || is_list[number] && is_written[number] => Kind::Other,
             () if !is_list[number] => Kind::Register,
-            // The order of its elements may come from a step that nobody knows.
+            // An unsupported operation may have determined the order of the elements.
             () if is_deleted[number] && is_blurred => Kind::Other,
-            // A reader that may see what is undone may see a list without it, or without its
+            // A reader of uncommitted data may see the list with or without an aborted append or
             // delete.
             () if is_deleted[number] && is_dirty[number] && sees_undone => Kind::Other,
             () if is_deleted[number] => Kind::Deleted,
@@ -71,8 +71,8 @@ impl Kinds {
         found
     }
 
-    /// From what reads saw. Where two reads differ, the first counts, and the other saw a list that
-    /// nobody made.
+    /// Infers from reads which list state each element was appended to. If two reads disagree, the
+    /// first wins, and the other has observed a list that no transaction produced.
     fn find_order(&mut self, all: &Transactions, script: &Script) {
         for (place, steps) in script.transactions.iter().enumerate() {
             if all.transactions[place].outcome != Outcome::Ok {
@@ -101,25 +101,26 @@ impl Kinds {
         self.kinds.contains(&kind)
     }
 
-    /// What a deleted list held before this element was appended, if somebody saw it.
+    /// Returns the state of a deleted list just before `value` was appended, if a read shows it.
     pub(super) fn before(&self, key: Key, value: Value) -> Option<Held> {
         self.before.get(&(key, value)).cloned()
     }
 }
 
-/// Whether a list held an element that nobody appended, so that it may not have been empty before.
+/// Returns whether a list had an element that no transaction appended, so may not have started
+/// empty.
 pub(super) fn begins_with_elements(all: &Transactions, script: &Script) -> bool {
     !filled(all, script).is_empty()
 }
 
-/// Whether such a list is deleted, too.
+/// Returns whether a list that may have had initial elements is also deleted.
 pub(super) fn deletes_first_elements(all: &Transactions, script: &Script) -> bool {
     let filled = filled(all, script);
     let mut steps = script.transactions.iter().flatten();
     !filled.is_empty() && steps.any(|(key, act)| *act == Act::Delete && filled.contains(key))
 }
 
-/// The first element that was read from a list and that nobody appended, with its key.
+/// Returns the first observed list element that no transaction appended, with its key.
 pub(in crate::transactions) fn first_unappended(
     all: &Transactions,
     script: &Script,

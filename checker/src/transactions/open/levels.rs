@@ -1,4 +1,5 @@
-//! All levels of such a history.
+//! Checks all isolation levels of a history with ambiguous reads or extended operations, trying the
+//! graph search, the serial search and brute force in turn.
 
 use std::cell::Cell;
 
@@ -20,40 +21,40 @@ use crate::transactions::levels::Answers;
 use crate::transactions::ruling::{Breach, Ruling};
 use crate::transactions::words::{Shown, Violation};
 
-/// Steps for one level, and some more for each transaction. Most histories need a tenth of them,
-/// and the others rarely end.
+/// Base step budget per level, and the extra steps per transaction. Most histories need a tenth of
+/// this, and the others rarely finish with more.
 const LEVEL_STEPS: u64 = 10_000_000;
 const STEPS_EACH: u64 = 1_000;
 
-/// How often the steps of a level are halved, once for each that stayed open before.
+/// Maximum number of times the level budget is halved, once per level left undecided.
 const HALVED_MAX: u32 = 3;
 
-/// Transactions that are tried, one after the other, where nothing else decides.
+/// Budget of the fallback serial search, in transactions tried.
 const SERIAL_TRIES: u64 = 1_000_000;
 
-/// Steps for a part of the history that may break a level by itself, and for all of them.
+/// Step budgets for checking one sub-history, and for all sub-histories together.
 const PART_STEPS: u64 = 500_000;
 const PARTS_STEPS: u64 = 40_000_000;
 
-/// Transactions that are tried in all orders.
+/// Step budget of the brute-force search over all orders.
 const ORDER_TRIES: u64 = 200_000;
 
-/// Why levels are open if lists showed what nobody appended.
+/// The explanation for undecided levels when a list had an element that no transaction appended.
 const FILLED: &str = "a list contained an element that no transaction appended, which may have been there before \
      the history began; if lists started empty, pass `--init nil`";
 
-/// What is known of the levels.
+/// The results for all levels of a history with ambiguous reads.
 pub(in crate::transactions) struct Opened {
     pub(in crate::transactions) answers: Answers,
-    /// What breaks the levels of which no weaker one is broken.
+    /// A violation for each of the weakest violated levels.
     pub(in crate::transactions) violations: Vec<Violation>,
-    /// Why levels are undecided, one sentence each.
+    /// Why levels are undecided, one sentence per reason.
     pub(in crate::transactions) because: Vec<String>,
-    /// The keys that are the reason, if a level is undecided.
+    /// The keys that cause levels to be undecided.
     pub(in crate::transactions) keys: Vec<Key>,
 }
 
-/// Judges all levels. The steps are those of all levels together.
+/// Checks all levels, which share the step budget in `options`.
 pub(in crate::transactions) fn judge(
     all: &Transactions,
     script: &Script,
@@ -62,7 +63,7 @@ pub(in crate::transactions) fn judge(
     judge_up_to(all, script, options, definition::MOST)
 }
 
-/// The same. The definition is asked for histories of up to `most` transactions.
+/// Checks all levels, using brute force for histories of up to `brute_force_max` transactions.
 pub(super) fn judge_up_to(
     all: &Transactions,
     script: &Script,
@@ -76,8 +77,8 @@ pub(super) fn judge_up_to(
         Some((as_results, as_steps)) => {
             let (strict, _) = judge(as_results).answers();
             let (tolerant, violations) = judge(as_steps).answers();
-            // A number that is a result says more. So what holds then holds in any case, and what
-            // is broken without it is, too.
+            // Treating responses as counter values is stricter. A level that holds that way holds
+            // either way, and a level that is violated without them is violated either way.
             let is =
                 |wanted: fn(&Ruling) -> bool| move |(_, ruling): &(Level, Ruling)| wanted(ruling);
             let holds = is(|ruling| matches!(ruling, Ruling::Holds(_)));
@@ -90,7 +91,7 @@ pub(super) fn judge_up_to(
             (Answers { asked }, violations)
         }
     };
-    // A delete hides what a list began with, so no order shows that it began empty.
+    // A delete hides a list's initial contents, so no order can prove that it started empty.
     let (answers, violations) = match deletes_first_elements(all, script) {
         true => (Answers::of_any(&[answers, Answers::default()]), Vec::new()),
         false => (answers, violations),
@@ -108,17 +109,16 @@ struct Judge<'j> {
     effort: Effort<'j>,
     most: usize,
     deciding: Deciding<'j>,
-    /// Transactions that probably break the level that was judged last, where that stayed open.
+    /// Transactions that probably violate the last checked level, if it stayed undecided.
     suspects: Vec<u32>,
-    /// How many levels stayed open.
     n_open: u32,
     violations: Vec<Violation>,
-    /// Steps that are left for parts of the history.
+    /// The remaining step budget for checking sub-histories.
     part_steps: Cell<u64>,
 }
 
 impl<'j> Judge<'j> {
-    /// The definition is asked for up to `most` transactions.
+    /// Creates a checker that uses brute force for up to `brute_force_max` transactions.
     fn of(all: &'j Transactions, script: &'j Script, effort: Effort<'j>, most: usize) -> Judge<'j> {
         let deciding = Deciding {
             whole: all,
@@ -154,7 +154,7 @@ impl<'j> Judge<'j> {
             return Ruling::Unknown;
         }
         match self.answer(level) {
-            // No order is believed that cannot be replayed.
+            // Trust an order only if it can be replayed.
             Answer::Holds(order)
                 if level.isolation >= Isolation::Prefix
                     && replay::holds(self.all, self.script, level, &order).is_err() =>
@@ -171,17 +171,17 @@ impl<'j> Judge<'j> {
         }
     }
 
-    /// What the ways to judge a level find, one after the other. Some say only what is broken.
+    /// Tries each checking method in turn until one decides `level`. Some can only find violations.
     fn answer(&mut self, level: Level) -> Answer {
         if let Some((place, violation)) = Unsteady::first(self.all, self.script, level) {
             return Answer::Broken(vec![place], Some(violation));
         }
         let is_known =
             self.script.unjudged.is_empty() && !begins_with_elements(self.all, self.script);
-        // Without real time, nearly any write may have been read, and little is decided by more
-        // steps.
+        // Without real-time order, a read may have observed nearly any write, and more steps rarely
+        // help.
         let share = if level.order == Order::RealTime { 1 } else { 4 };
-        // Where one level stays open, the next ones rarely end either.
+        // Once one level is undecided, the next ones rarely finish either.
         let share = share << self.n_open.min(HALVED_MAX);
         let steps = (LEVEL_STEPS + STEPS_EACH * self.all.len() as u64) / share;
         let mut effort = self.effort.up_to(steps);
@@ -219,7 +219,7 @@ impl<'j> Judge<'j> {
         found
     }
 
-    /// A broken level, with the fewest transactions that show it.
+    /// Records a violation of `level` with the smallest witness that can be found.
     fn broken(&mut self, level: Level, suspects: Vec<u32>, violation: Option<Violation>) -> Ruling {
         let (all, script) = (self.all, self.script);
         let part = violation.as_ref().and_then(|_| alone(all, script, level, &suspects));
@@ -238,7 +238,7 @@ impl<'j> Judge<'j> {
         if matches!(ruling, Ruling::Broken(_)) || suspects.is_empty() {
             return ruling;
         }
-        // The whole shows it, and no part was small enough to be tried.
+        // The whole history violates the level, but no sub-history was small enough to confirm it.
         let part = alone(all, script, level, &suspects);
         let history = part.map(|(all, script)| lines(&all, &script)).unwrap_or_default();
         let no_order = || Violation { history, ..self.no_order(level, suspects) };
@@ -246,7 +246,8 @@ impl<'j> Judge<'j> {
         self.tell(violation)
     }
 
-    /// The whole may be too much where a part is not.
+    /// Checks the neighbourhood of each suspect, which may be feasible when the whole history is
+    /// not.
     fn suspected(&mut self, level: Level) -> Ruling {
         for suspect in std::mem::take(&mut self.suspects) {
             let ruling = self.by_fewest(level, &[suspect], false);
@@ -267,8 +268,8 @@ impl<'j> Judge<'j> {
         matches!(answer, Answer::Broken(..))
     }
 
-    /// Looks for the fewest transactions that break a level alone. With `also_all`, all are tried,
-    /// too.
+    /// Looks for a minimal sub-history around `suspects` that violates `level`, and records it.
+    /// With `fall_back_to_all`, it also tries the whole history.
     fn by_fewest(&mut self, level: Level, suspects: &[u32], also_all: bool) -> Ruling {
         let (all, script, stop) = (self.all, self.script, self.effort.stop);
         let is_broken =
@@ -301,8 +302,8 @@ impl<'j> Judge<'j> {
         Ruling::Broken(Breach::Fault)
     }
 
-    /// Transactions of which no order is right, without those that began after the first that
-    /// cannot be explained had ended.
+    /// Returns transactions that have no valid order. For strict serializability, it omits those
+    /// invoked after the first inexplicable transaction completed.
     fn until_broken(&self, level: Level) -> Vec<u32> {
         let all = 0..self.all.len() as u32;
         let is_part = |place: &u32| self.all.transactions[*place as usize].outcome != Outcome::Fail;
@@ -350,7 +351,7 @@ impl<'j> Judge<'j> {
     }
 }
 
-/// The order, and then those that it lacks, by their ends.
+/// Appends the successful transactions that `order` lacks, by completion time.
 fn with_rest(all: &Transactions, mut order: Vec<u32>) -> Vec<u32> {
     let mut is_there = vec![false; all.len()];
     order.iter().for_each(|&place| is_there[place as usize] = true);
@@ -364,8 +365,8 @@ fn with_rest(all: &Transactions, mut order: Vec<u32>) -> Vec<u32> {
     order
 }
 
-/// The points of a level that stand in this order: two for each transaction where it has a
-/// snapshot.
+/// Converts a transaction order to a vertex order, with two vertices each for levels with
+/// snapshots.
 fn points(level: Level, order: Vec<u32>) -> Vec<u32> {
     match level.isolation {
         Isolation::Prefix | Isolation::SnapshotIsolation => {
@@ -375,7 +376,7 @@ fn points(level: Level, order: Vec<u32>) -> Vec<u32> {
     }
 }
 
-/// The history as it was known at this time.
+/// Returns the history as it was known at time `end_ns`.
 fn until(all: &Transactions, script: &Script, end_ns: u64) -> (Transactions, Script) {
     let (mut all, mut script) = (all.clone(), script.clone());
     for (one, steps) in all.transactions.iter_mut().zip(&mut script.transactions) {
@@ -391,7 +392,7 @@ fn until(all: &Transactions, script: &Script, end_ns: u64) -> (Transactions, Scr
     (all, script)
 }
 
-/// Why levels are open, and what would decide.
+/// Explains why levels are undecided and what would decide them.
 fn reasons(all: &Transactions, script: &Script) -> Vec<String> {
     let mut reasons: Vec<String> = Vec::new();
     for step in script.unjudged.iter().take(3) {

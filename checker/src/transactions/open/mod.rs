@@ -1,15 +1,15 @@
-//! Histories that say less, or more, than who wrote what: values that return, deletes, increments,
-//! and steps that nobody knows.
+//! Checks histories in which a value does not identify its writer: those with repeated values,
+//! deletes, increments or unsupported operations.
 //!
 //! ```text
-//!                    ┌─► serial      runs them one after the other
-//! script ─► a level ─┼─► decide      looks for an order, and for the write that each read saw
-//!                    └─► definition  tries all orders of a few transactions
+//!                      ┌─► serial       runs the transactions one at a time
+//! extended ─► a level ─┼─► decide       searches for an order and for each read's writer
+//!                      └─► brute_force  tries all orders of a few transactions
 //! ```
 //!
-//! [`script`] says what each step does. [`versions`] makes the usual history of it, in which each
-//! write has a value of its own. Whatever one way cannot decide is left to the next one, and what
-//! none can decide is unknown.
+//! [`extended`] represents the operations. [`unique_writes`] reduces the history to one in which
+//! every write has a distinct value. A level that one method cannot decide is passed to the next,
+//! and is unknown if none can decide it.
 
 mod alone;
 mod decide;

@@ -1,11 +1,11 @@
-//! Looks for an order of all transactions in which each read sees what was there, where a value may
-//! come from several writes.
+//! Searches for a total order of transactions that explains every read, when a value may come from
+//! several writes.
 //!
-//! There is always a complete order, which keeps everything that is certain. It is wrong where the
-//! last write before a read left something else. Then the read needs one of its sources, and the
-//! other write comes before that source or after the read. Both are choices. One is guessed, and
-//! the order is changed around it. A circle shows which choices cannot all be right, as in
-//! [`search`](crate::transactions::search), which knows the source of each read.
+//! The search maintains a total order that respects all certain edges. A read is wrong if the last
+//! write before it produced another value. The read then needs one of its candidate sources, and
+//! the intervening write must move before that source or after the read. Both choices are solver
+//! variables. After each decision the order is repaired, and a cycle yields a conflict to learn
+//! from, as in [`search`](crate::transactions::search), which knows the source of each read.
 
 mod guess;
 mod readings;
@@ -29,21 +29,22 @@ use crate::transactions::search::{Found, wishes};
 
 const NONE: u32 = u32::MAX;
 
-/// Reads that are named where the search gave up.
+/// Number of suspect reads to report when the search gives up.
 const WORST: usize = 3;
 
-/// What the search found, and the last order that it tried.
+/// The result of the order search, with the last order that it tried.
 pub(super) struct Searched {
     pub(super) found: Found,
     pub(super) order: Vec<u32>,
-    /// The transactions whose reads were wrong most often, the worst first.
+    /// The transactions whose reads were wrong most often, worst first.
     pub(super) worst: Vec<u32>,
-    /// Whether a read has more sources than were tried.
+    /// Whether some read has candidate sources that were not tried.
     pub(super) is_cut: bool,
 }
 
-/// `graph` has no circle. With `only_near`, no transaction of unknown outcome happens long after it
-/// began. Each step of `budget` is an edge that is looked at.
+/// Searches for an order that extends the acyclic `graph` and explains all reads. With `only_near`,
+/// an indeterminate transaction cannot take effect long after its invocation. A step of `budget` is
+/// one edge visit.
 pub(super) fn search(
     points: &Points<'_, '_>,
     graph: &Graph,
@@ -74,12 +75,12 @@ pub(super) fn search(
     Searched { found, order: search.order(), worst: search.worst(), is_cut }
 }
 
-/// What a choice is about. Its first way says that this is so.
+/// The proposition that a solver variable represents. The positive literal asserts it.
 #[derive(Clone, Copy)]
 enum Matter {
-    /// The first version was written before the second.
+    /// The first version precedes the second in the version order.
     Order(u32, u32),
-    /// A read saw this version, or what was there at first.
+    /// The read observed this version, which may be the initial one.
     Source { read: u32, version: u32 },
 }
 
@@ -87,30 +88,31 @@ struct Search<'s, 'f, 'a> {
     points: &'s Points<'f, 'a>,
     solver: Solver<'s>,
     open: &'s [OpenRead],
-    /// What each choice is about.
+    /// The proposition of each solver variable.
     matters: Vec<Matter>,
-    /// The choice of two versions of a key, the smaller number first.
+    /// The positive literal for each pair of versions of a key, with the smaller id first.
     pairs: FxHashMap<(u32, u32), Way>,
     writes: Rows,
     reads: Rows,
     readings: Vec<Reading>,
-    /// The ways of the sources that were tried for a read. Each says that the read saw it.
+    /// For each read, the literals of the sources tried so far. Each asserts that source.
     tried: FxHashMap<u32, Vec<Way>>,
-    /// The reads of each transaction begin here.
+    /// Index of each transaction's first read in `register_reads`.
     first_reading: Vec<u32>,
-    /// The ways that say that a transaction of unknown outcome was seen; nothing for the others.
+    /// For each indeterminate transaction, the literals that assert a read from it; otherwise
+    /// `None`.
     seen_by: Vec<Option<Vec<Way>>>,
     is_missing: Vec<bool>,
-    /// What each version left, and what each row held at first.
+    /// The value id that each version wrote. `initial_values` has the initial value id of each row.
     left: Vec<u32>,
     left_at_first: Vec<u32>,
-    /// Reads to look at, and after them versions.
+    /// Items to recheck: a read's index, or the number of reads plus a version id.
     queue: Vec<u32>,
     is_queued: Vec<bool>,
-    /// Whether a read has more sources than were tried.
+    /// Whether some read has candidate sources that were not tried.
     is_cut: bool,
     only_near: bool,
-    /// How often each read was wrong.
+    /// How often each read was found to be wrong.
     n_wrong: Vec<u32>,
 }
 
@@ -195,7 +197,7 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         }
     }
 
-    /// The order without transactions that are missing in it.
+    /// Returns the current order without the omitted transactions.
     fn order(&self) -> Vec<u32> {
         let is_there = |point: &u32| {
             let transaction = self.points.transaction(*point);
@@ -218,7 +220,7 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         self.points.facts.versions[version as usize].transaction
     }
 
-    /// Changes the order so that it keeps what was chosen.
+    /// Adds the edge that an assigned literal implies, if any.
     fn follow(&mut self, way: Way) -> Result<(), End> {
         let is_so = way.is_multiple_of(2);
         let edge = match self.matters[way as usize / 2] {
@@ -249,8 +251,8 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         Ok(())
     }
 
-    /// Does something about a read or a version that is wrong in this order; `false` if it is
-    /// right.
+    /// Takes one step to repair a read or version. Returns `false` if the current order already
+    /// satisfies it.
     fn mend(&mut self, thing: u32) -> Result<bool, End> {
         match thing.checked_sub(self.readings.len() as u32) {
             None => self.mend_read(thing),
@@ -258,7 +260,7 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         }
     }
 
-    /// Of two transactions at the same time only one may write a key of a snapshot.
+    /// Repairs a write conflict: under snapshot isolation, writers of one key must not overlap.
     fn mend_version(&mut self, version: u32) -> Result<bool, End> {
         let Some((row, number)) = self.writes.at(version) else { return Ok(false) };
         let later = &self.writes.row(row)[number + 1..];
@@ -276,20 +278,21 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         }
         let way = self.way(version, next);
         if self.solver.is_right(way).is_some() {
-            // The order keeps what was chosen.
+            // Should not happen, since the order respects every assigned literal; give up.
             return Err(End::Budget);
         }
         self.solver.guess(way);
         Ok(true)
     }
 
-    /// Whether a transaction may be missing, as nobody has seen it by now. It comes last then.
+    /// Returns whether `transaction` is indeterminate and not yet observed, so it can be omitted or
+    /// ordered last.
     fn is_unseen(&self, transaction: u32) -> bool {
         let ways = self.seen_by[transaction as usize].as_ref();
         ways.is_some_and(|ways| !ways.iter().any(|&way| self.solver.is_right(way) == Some(true)))
     }
 
-    /// Whether the transaction that left a version is not missing.
+    /// Returns whether the writer of `version` is included in the order.
     fn is_there(&self, version: u32) -> bool {
         !self.is_missing[self.writer(version) as usize]
     }
@@ -322,7 +325,7 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
                 None => return self.guess_source(read).map(|()| true),
             },
         };
-        // A source that was chosen stands before the read, so that something was left there.
+        // A chosen source precedes the read, so there must be an earlier write.
         let Some(last) = last else { return Err(End::Budget) };
         if self.is_unseen(self.writer(last)) {
             self.set_missing(self.writer(last), true);
@@ -349,17 +352,17 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         Ok(true)
     }
 
-    /// The last version of a row before this place.
+    /// Returns the last included version of `row` before `position`.
     fn last_before(&self, row: u32, place: u32) -> Option<u32> {
         let n_before = place.checked_sub(1).map_or(0, |place| self.writes.n_until(row, place));
         let before = self.writes.row(row)[..n_before].iter().rev();
         before.copied().find(|&version| self.is_there(version))
     }
 
-    /// Whether a version between a read and its source is rather moved behind the read than before
-    /// the source.
+    /// Returns whether a version between a read and its source should move after the read rather
+    /// than before the source.
     fn comes_after(&self, source: u32, between: u32, reader: u32) -> bool {
-        // Against the clock is rarely right, even where the level allows it.
+        // An order that contradicts real time is rarely right, even if the level allows it.
         let times = &self.points.facts.times;
         let (writer, follower) = (self.writer(source), self.writer(between));
         let (keep_is_odd, swap_is_odd) =
@@ -372,7 +375,8 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         read.saturating_sub(place) <= place.saturating_sub(self.writes.place(source))
     }
 
-    /// The way that has these versions in this order.
+    /// Returns the literal that orders version `first` before `second`, creating its variable if
+    /// needed.
     fn way(&mut self, first: u32, second: u32) -> Way {
         let pair = (first.min(second), first.max(second));
         let way = *self.pairs.entry(pair).or_insert_with(|| {
@@ -382,7 +386,8 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         if first < second { way } else { other(way) }
     }
 
-    /// Gives whatever moved its new place, and looks again at what it touches.
+    /// Updates the positions of the moved vertices' reads and writes, and queues the affected
+    /// items.
     fn look_again(&mut self, moved: &[u32]) {
         let points = self.points;
         for &point in moved {
@@ -405,8 +410,8 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         }
     }
 
-    /// Reads that a version passes see another one before them. Where it passes other versions, so
-    /// do those behind both of its places.
+    /// Moves a version and queues the reads that it passes. If it passes other versions, the reads
+    /// that follow it are queued too.
     fn move_version(&mut self, version: u32, place: u32) {
         let Moved { between: (first, last), has_passed } = self.writes.move_to(version, place);
         let Some((row, _)) = self.writes.at(version).filter(|_| self.is_there(version)) else {
@@ -425,7 +430,7 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         self.first_reading[place]..self.first_reading[place + 1]
     }
 
-    /// Looks at the reads behind a place in the row of a version, up to the next version.
+    /// Queues the reads of `version`'s key from `position` up to the next included version.
     fn look_behind(&mut self, version: u32, place: u32) {
         let Some((row, _)) = self.writes.at(version) else { return };
         let later = &self.writes.row(row)[self.writes.n_until(row, place)..];
@@ -439,7 +444,7 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         }
     }
 
-    /// Looks at a version and the one before, which must not be written at the same time.
+    /// Queues a version and its predecessor for the write conflict check.
     fn look_at_version(&mut self, version: u32) {
         let Some((row, number)) = self.writes.at(version) else { return };
         let n_reads = self.readings.len() as u32;
@@ -456,7 +461,7 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         }
     }
 
-    /// The transactions on all circles that lead to these reasons.
+    /// Returns the transactions on all cycles from which these reasons were derived.
     fn involved(&self, reasons: Vec<u32>) -> Vec<u32> {
         let points = self.solver.involved(reasons).into_iter();
         let mut involved: Vec<u32> =

@@ -1,24 +1,25 @@
-//! What the keys held at each moment of an order.
+//! Records the state of each key along a transaction order, to guess which snapshot a transaction
+//! read.
 
 use rustc_hash::FxHashMap;
 
 use super::script::{Act, Held, Script};
 use crate::transactions::data::Key;
 
-/// Older contents of a key that are looked at.
+/// Maximum number of earlier states of a key to search.
 const LOOKED_AT: usize = 200;
 
-/// How often a moment is moved back until it fits all reads.
+/// Maximum number of rounds of moving a snapshot back until it matches all reads.
 const MOVES_MAX: usize = 50;
 
-/// For each key, who changed it when, and what it held then.
+/// For each key, the position, writer and resulting state of every change.
 #[derive(Default)]
 pub(super) struct Past {
     keys: FxHashMap<Key, Vec<(u32, u32, Held)>>,
 }
 
 impl Past {
-    /// Notes what a transaction changed.
+    /// Records the writes of transaction `txn` at `position`.
     pub(super) fn add(&mut self, script: &Script, place: u32, moment: u32) {
         for (key, act) in script.steps(place).iter().filter(|(_, act)| act.changes()) {
             let past = self.keys.entry(*key).or_default();
@@ -27,15 +28,15 @@ impl Past {
         }
     }
 
-    /// Who had changed a key last before this moment.
+    /// Returns the last transaction that modified `key` before `position`.
     pub(super) fn writer(&self, key: Key, moment: u32) -> Option<u32> {
         let past = self.keys.get(&key)?;
         let n_before = past.partition_point(|(changed, ..)| *changed < moment);
         Some(past[n_before.checked_sub(1)?].1)
     }
 
-    /// The latest moment up to this one before which the keys held what a transaction read of
-    /// others; the given one if that was not found.
+    /// Returns the latest position up to `position` whose snapshot matches all external reads of
+    /// `txn`, or `position` itself if none is found.
     pub(super) fn latest(&self, script: &Script, place: u32, moment: u32) -> u32 {
         let steps = script.steps(place);
         let reads = steps.iter().enumerate().filter_map(|(number, (key, act))| match act {
@@ -63,7 +64,7 @@ impl Past {
         moment
     }
 
-    /// The latest moment up to this one before which a key held this.
+    /// Returns the latest position up to `position` just before which `key` had `state`.
     fn latest_with(&self, script: &Script, key: Key, held: &Held, moment: u32) -> Option<u32> {
         let past = self.keys.get(&key).map_or(&[][..], Vec::as_slice);
         let n_before = past.partition_point(|(changed, ..)| *changed < moment);

@@ -1,5 +1,4 @@
-//! Replays the proof of a level where values return, or steps are more than reads, writes and
-//! appends.
+//! Verifies level proofs for histories with repeated values or extended operations.
 
 use rustc_hash::FxHashMap;
 
@@ -10,22 +9,23 @@ use crate::transactions::data::{Key, Outcome, Transactions};
 use crate::transactions::effort::Effort;
 use crate::transactions::level::{Isolation, Level, Order};
 
-/// Transactions of which an order is replayed where each read may be of another moment.
+/// Maximum length of an order that is replayed for levels below prefix consistency, where each read
+/// may see a different snapshot.
 const MOST: usize = 200;
 
-/// Steps of trying all orders.
+/// Step budget for trying all orders of a witness.
 const TRIED_MAX: u64 = 20_000_000;
 
-/// Whether [`holds`] can replay such an order.
+/// Returns whether [`verify_order`] can replay an order of this length at `level`.
 pub(in crate::transactions) fn can_replay(level: Level, order: &[u32]) -> bool {
     level.isolation >= Isolation::Prefix || order.len() <= MOST
 }
 
-/// Whether this order keeps the level. For levels with snapshots it holds two points for each
+/// Checks that `order` satisfies `level`. For levels with snapshots, it has two vertices per
 /// transaction.
 ///
 /// # Errors
-/// What is wrong with it. Lower case, without a full stop.
+/// Describes the flaw in the order, in lower case and without a full stop.
 pub(in crate::transactions) fn holds(
     all: &Transactions,
     script: &Script,
@@ -55,7 +55,7 @@ pub(in crate::transactions) fn holds(
     }
 }
 
-/// One transaction reads, writes, or both.
+/// A step of the replay, at which a transaction reads, writes or does both.
 #[derive(Clone, Copy)]
 struct Event {
     transaction: u32,
@@ -67,7 +67,8 @@ fn wrong(transaction: u32, what: &str) -> String {
     format!("transaction {} {what}", transaction + 1)
 }
 
-/// The order step by step. All that succeeded are there, and each reads before it writes.
+/// Converts `order` to replay steps. Checks that every successful transaction appears and that each
+/// reads before it writes.
 fn events(all: &Transactions, level: Level, order: &[u32]) -> Result<Vec<Event>, String> {
     let has_snapshots = matches!(level.isolation, Isolation::Prefix | Isolation::SnapshotIsolation);
     let mut done = vec![[false; 2]; all.len()];
@@ -104,9 +105,10 @@ fn events(all: &Transactions, level: Level, order: &[u32]) -> Result<Vec<Event>,
     Ok(events)
 }
 
-/// Nobody reads before those have written who must be before.
+/// Checks that no transaction reads before its session or real-time predecessors have committed.
 fn outer_order(all: &Transactions, level: Level, events: &[Event]) -> Result<(), String> {
-    // Of those that write later: the earliest end of all, and who ended first of each session.
+    // Among transactions that commit later: the earliest completion overall, and the first to
+    // complete in each session.
     let mut ended_ns = u64::MAX;
     let mut first: FxHashMap<u32, u32> = FxHashMap::default();
     for &Event { transaction, reads, writes } in
@@ -144,7 +146,7 @@ fn outer_order(all: &Transactions, level: Level, events: &[Event]) -> Result<(),
     Ok(())
 }
 
-/// Runs the transactions, and compares each read with what is held.
+/// Executes the transactions in order and compares each read with the state of its key.
 fn states(
     all: &Transactions,
     script: &Script,
@@ -152,7 +154,7 @@ fn states(
     events: &[Event],
 ) -> Result<(), String> {
     let mut held: Vec<Held> = (0..all.n_keys() as u32).map(|key| script.first(Key(key))).collect();
-    // When each key was changed, and when each transaction read, counted from 1.
+    // The 1-based step at which each key last changed, and at which each transaction read.
     let mut changed = vec![0_u32; all.n_keys()];
     let mut began = vec![0_u32; all.len()];
     for (number, &Event { transaction, reads, writes }) in (1_u32..).zip(events) {
@@ -199,10 +201,10 @@ fn states(
     Ok(())
 }
 
-/// Whether no order of these transactions keeps the level, whatever the others did.
+/// Checks that no order of `txns` satisfies `level`, whatever the other transactions did.
 ///
 /// # Errors
-/// If they prove nothing.
+/// Fails if the transactions do not prove a violation.
 pub(in crate::transactions) fn broken(
     all: &Transactions,
     script: &Script,

@@ -1,34 +1,33 @@
-//! Transactions step by step, as they were asked for and answered.
+//! Represents the micro-operations of transactions in full generality.
 //!
-//! The other files of the judge know reads, writes and appends, each of a value that differs from
-//! all others. Here stands what is more: deletes, increments, values that return, and steps that
-//! nobody knows.
+//! The rest of the checker handles only reads, writes and appends of unique values. This
+//! representation adds deletes, increments, repeated values and unsupported operations.
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use crate::transactions::data::{Key, Outcome, Packed, Step, Transactions, Value};
 use crate::transactions::level::{Isolation, Level, Order};
 
-/// What a key holds.
+/// The contents of a key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub(in crate::transactions) enum Held {
-    /// What it held before any write; for a list no element.
+    /// The state before any write; for a list, the empty list.
     #[default]
     Nothing,
     Value(Value),
-    /// The number of a key that is incremented.
+    /// The value of a counter.
     Number(i64),
     List(Box<[Value]>),
 }
 
 impl Held {
-    /// The number of a key that begins with `zero`.
+    /// Returns the state of a counter at `number`, given that counters start at `zero`.
     pub(super) fn of_number(number: i64, zero: i64) -> Held {
         if number == zero { Held::Nothing } else { Held::Number(number) }
     }
 }
 
-/// What a step does to its key.
+/// A micro-operation on one key, including deletes and increments.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(in crate::transactions) enum Act {
     Read(Held),
@@ -38,13 +37,13 @@ pub(in crate::transactions) enum Act {
     Add(Addition),
 }
 
-/// An increment.
+/// An increment of a counter, with its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(in crate::transactions) struct Addition {
     pub(in crate::transactions) step: i64,
-    /// What the key held then.
+    /// The counter's value after the increment, if the response gives it.
     pub(in crate::transactions) result: Option<i64>,
-    /// Whether the number in the answer may also be the step once more, or a count of rows.
+    /// Whether the response could instead be an echo of the delta or a row count.
     pub(in crate::transactions) may_be_step: bool,
 }
 
@@ -53,7 +52,7 @@ impl Act {
         !matches!(self, Act::Read(_))
     }
 
-    /// Forgets what an increment returned.
+    /// Discards the result, if this is an increment.
     pub(super) fn forget_result(&mut self) {
         if let Act::Add(addition) = self {
             addition.result = None;
@@ -61,47 +60,47 @@ impl Act {
     }
 }
 
-/// A step that cannot be judged.
+/// A micro-operation that the checker cannot interpret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::transactions) struct Unjudged {
     pub(in crate::transactions) transaction: u32,
     pub(in crate::transactions) line: u32,
-    /// What it is called in the file.
+    /// The operation's name in the file.
     pub(in crate::transactions) name: String,
-    /// What is the matter with it: `is unknown`.
+    /// The reason as a phrase for a message, such as `is not supported`.
     pub(in crate::transactions) why: &'static str,
-    /// The key that it touches; without one it may touch all.
+    /// The key that the operation accesses; `None` if it may access any key.
     pub(in crate::transactions) key: Option<Key>,
-    /// Whether its name says that it changes nothing.
+    /// Whether the operation's name marks it as read-only.
     pub(in crate::transactions) only_reads: bool,
 }
 
-/// All steps of a history.
+/// The micro-operations of all transactions, including deletes, increments and unsupported ones.
 #[derive(Debug, Clone, Default)]
 pub(in crate::transactions) struct Script {
-    /// The steps of each transaction. Those that failed or whose end is unknown have no reads.
+    /// The operations of each transaction. Failed and indeterminate transactions have no reads.
     pub(in crate::transactions) transactions: Vec<Vec<(Key, Act)>>,
     pub(in crate::transactions) unjudged: Vec<Unjudged>,
-    /// Whether a step reads all keys at once.
+    /// Whether some operation reads all keys at once.
     pub(in crate::transactions) reads_all_keys: bool,
-    /// What a key holds after a delete, if that differs from what it held at first.
+    /// The state of a key after a delete, which may differ from its initial state.
     pub(in crate::transactions) deleted: Held,
-    /// What keys held before the first transaction, where that is assumed.
+    /// The assumed state of keys before the first transaction.
     pub(super) first: FxHashMap<Key, Held>,
-    /// What [`Held::Nothing`] counts as.
+    /// The counter value that [`TxnKeyState::Empty`] represents.
     pub(in crate::transactions) zero: i64,
 }
 
 impl Script {
-    /// The steps of transactions that have no others than reads, writes and appends.
+    /// Converts a history that has only reads, writes and appends.
     pub(in crate::transactions) fn of(all: &Transactions) -> Script {
         let steps = |place: u32| all.steps(place).iter().map(|packed| act(all, *packed)).collect();
         let transactions = (0..all.len() as u32).map(steps).collect();
         Script { transactions, ..Script::default() }
     }
 
-    /// The same with each number of an increment that may be a step or a result as its result, or
-    /// as its step. `None` if all are clear.
+    /// Returns a copy in which ambiguous increment responses are counter values if `as_results` is
+    /// true, and are ignored otherwise. Returns `None` if no response is ambiguous.
     pub(in crate::transactions) fn read_as(&self, results: bool) -> Option<Script> {
         let is_unsure =
             |(_, act): &(Key, Act)| matches!(act, Act::Add(Addition { may_be_step: true, .. }));
@@ -119,7 +118,7 @@ impl Script {
         Some(script)
     }
 
-    /// The same where nothing that an increment returned counts.
+    /// Returns a copy that ignores the responses of all increments.
     pub(in crate::transactions) fn without_results(&self) -> Script {
         let mut script = self.clone();
         for (_, act) in script.transactions.iter_mut().flatten() {
@@ -130,8 +129,8 @@ impl Script {
         script
     }
 
-    /// The same where the results of increments are what the keys held before them. `None` if no
-    /// increment has a result for certain.
+    /// Returns a copy in which increments are taken to return the old value, like fetch-and-add.
+    /// Returns `None` if no increment has an unambiguous result.
     pub(in crate::transactions) fn with_found_numbers(&self) -> Option<Script> {
         let is_told = |(_, act): &(Key, Act)| {
             matches!(act, Act::Add(Addition { result: Some(_), may_be_step: false, .. }))
@@ -149,12 +148,13 @@ impl Script {
         self.transactions.iter().flatten().any(|(_, act)| matches!(act, Act::Add(_)))
     }
 
-    /// The same of a store that held these values before.
+    /// Returns a copy that assumes these initial states.
     pub(in crate::transactions) fn beginning_with(&self, first: FxHashMap<Key, Held>) -> Script {
         Script { first, ..self.clone() }
     }
 
-    /// The key and the value, in words, of the first of these, and whether it is a counter.
+    /// Returns the name and value of the smallest key in `initial_states` as text, and whether that
+    /// key is a counter.
     pub(in crate::transactions) fn first_of(
         &self,
         all: &Transactions,
@@ -174,14 +174,14 @@ impl Script {
         Some((plain(all.key_name(*key)).to_owned(), held, counts))
     }
 
-    /// How many reads there are in transactions that succeeded.
+    /// Returns the number of reads in successful transactions.
     pub(in crate::transactions) fn n_reads(&self, all: &Transactions) -> usize {
         let ended = all.transactions.iter().zip(&self.transactions);
         let ended = ended.filter(|(one, _)| one.outcome == Outcome::Ok);
         ended.flat_map(|(_, steps)| steps).filter(|(_, act)| self.seen(act).is_some()).count()
     }
 
-    /// The line and the number of an increment that may be a step or a result.
+    /// Returns the line and the response of the first increment whose response is ambiguous.
     pub(super) fn unsure_addition(&self, all: &Transactions) -> Option<(u32, i64)> {
         all.transactions.iter().zip(&self.transactions).find_map(|(one, steps)| {
             steps.iter().find_map(|(_, act)| match act {
@@ -193,7 +193,7 @@ impl Script {
         })
     }
 
-    /// The keys to which somebody wrote the same twice, or did something that cannot be judged.
+    /// Returns the keys that have a repeated update or an unsupported operation.
     pub(super) fn open_keys(&self) -> Vec<Key> {
         let mut known: FxHashSet<(Key, &Act)> = FxHashSet::default();
         let steps = self.transactions.iter().flatten().filter(|(_, act)| act.changes());
@@ -211,12 +211,12 @@ impl Script {
         &self.transactions[transaction as usize]
     }
 
-    /// What a key held before the first transaction.
+    /// Returns the state of `key` before the first transaction.
     pub(super) fn first(&self, key: Key) -> Held {
         self.first.get(&key).cloned().unwrap_or_default()
     }
 
-    /// What a key holds after a step that changes it; `None` if it cannot be done there.
+    /// Returns the state after applying `op` to `state`, or `None` if `op` does not apply to it.
     pub(super) fn after(&self, held: &Held, act: &Act) -> Option<Held> {
         Some(match act {
             Act::Read(_) => held.clone(),
@@ -242,7 +242,8 @@ impl Script {
         })
     }
 
-    /// What a step saw of its key, after what it did itself.
+    /// Returns the state that `op` observed, including its own effect, or `None` if it observed
+    /// none.
     pub(super) fn seen(&self, act: &Act) -> Option<Held> {
         match act {
             Act::Read(held) => Some(held.clone()),
@@ -253,7 +254,7 @@ impl Script {
         }
     }
 
-    /// Whether a transaction has a step that cannot be judged and may have changed a key.
+    /// Returns whether `transaction` has an unsupported operation that may have modified `key`.
     pub(super) fn touches(&self, transaction: u32, key: Key) -> bool {
         let is_it = |step: &Unjudged| {
             step.transaction == transaction
@@ -263,8 +264,8 @@ impl Script {
         self.unjudged.iter().any(is_it)
     }
 
-    /// Whether what a transaction read may come from a step that cannot be judged. A transaction
-    /// that ended before the other one began saw nothing of it, if the level keeps real time.
+    /// Returns whether `reader` may have observed an unsupported operation on `key`. Under
+    /// real-time order, it cannot observe a transaction that was invoked after it completed.
     pub(super) fn is_blurred(
         &self,
         all: &Transactions,
@@ -300,18 +301,18 @@ fn act(all: &Transactions, packed: Packed) -> (Key, Act) {
     (key, act)
 }
 
-/// A list; one without elements is nothing.
+/// Returns the state of a list with these elements; an empty list is the empty state.
 pub(in crate::transactions) fn of_list(list: &[Value]) -> Held {
     if list.is_empty() { Held::Nothing } else { Held::List(list.into()) }
 }
 
-/// Steps in words: `read x: 5, delete y`.
+/// Formats extended operations for reports, as in `read x: 5, delete y`.
 pub(super) struct Words<'w> {
     pub(super) all: &'w Transactions,
     pub(super) script: &'w Script,
 }
 
-/// Steps that are shown; the others are counted.
+/// Maximum number of operations shown per transaction; the rest are only counted.
 const SHOWN_MAX: usize = 8;
 
 impl Words<'_> {
@@ -361,20 +362,20 @@ impl Words<'_> {
     }
 }
 
-/// A name as it was typed, without the quotes of JSON.
+/// Strips the quotes from a JSON string.
 pub(super) fn plain(text: &str) -> &str {
     text.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or(text)
 }
 
-/// Whether a transaction may have happened.
+/// Returns whether a transaction succeeded or is indeterminate.
 pub(super) fn may_have_happened(all: &Transactions, place: u32) -> bool {
     all.transactions[place as usize].outcome != Outcome::Fail
 }
 
-/// Whether a client had the answer to the first transaction when it asked for the second.
+/// Returns whether the same client completed transaction `first` before it invoked `second`.
 pub(in crate::transactions) fn did_before(all: &Transactions, first: u32, second: u32) -> bool {
     let [one, other] = [first, second].map(|place| &all.transactions[place as usize]);
-    // Where the times are equal, the lines decide.
+    // Line numbers break ties in time.
     all.sessions[first as usize] == all.sessions[second as usize]
         && first < second
         && (one.returned_ns < other.invoked_ns

@@ -1,9 +1,9 @@
-//! Runs transactions one after the other until each has seen what the ones before it left.
+//! Searches for a serial order by executing the transactions one at a time, with backtracking.
 //!
-//! At each moment only a few may come next. One is tried, and taken back where it leads nowhere (Wing
-//! and Gong 1993). A set of transactions that led nowhere with the same contents of all keys is not
-//! tried again (Lowe 2017). One that changes nothing is never in the way of others, so it comes as
-//! soon as it can.
+//! Only a few transactions can run next at any point. The search tries one and undoes it at a dead
+//! end (Wing and Gong 1993). A set of executed transactions that failed with the same key states is
+//! not explored again (Lowe 2017). A read-only transaction never blocks others, so it runs as early
+//! as possible.
 
 use std::hash::BuildHasher;
 
@@ -15,26 +15,26 @@ use crate::transactions::data::{Key, Outcome, Transactions};
 use crate::transactions::effort::Effort;
 use crate::transactions::level::Order;
 
-/// What the search found.
+/// The result of the search for a serial order.
 pub(super) struct Found {
-    /// Whether there is an order; `None` if that is not known.
+    /// Whether a serial order exists; `None` if the search was inconclusive.
     pub(super) is_possible: Option<bool>,
-    /// The order, or the longest begin of one. Transactions of unknown outcome that it lacks did not
-    /// happen.
+    /// The order, or the longest valid prefix found. Indeterminate transactions that it omits are
+    /// taken to have aborted.
     pub(super) order: Vec<u32>,
 }
 
-/// Transactions that may come next, where no real time says so.
+/// Maximum number of candidates for the next transaction when real time does not bound them.
 const WINDOW: usize = 64;
 
-/// With more clients than this, the search does not follow the order of each.
+/// Maximum number of clients for which the search tracks each session separately.
 const CLIENTS_MAX: usize = 256;
 
-/// Moments that are remembered, 16 bytes each.
+/// Maximum number of visited configurations to remember, at 16 bytes each.
 const MOMENTS_MAX: usize = 4_000_000;
 
-/// Looks for an order that is serial and keeps the one outside. Each step of `effort` is a
-/// transaction that is tried.
+/// Searches for a serial order that respects the constraint `order`. Each transaction tried costs
+/// one step of `budget`.
 pub(super) fn search(
     all: &Transactions,
     script: &Script,
@@ -44,7 +44,7 @@ pub(super) fn search(
     let mut search = Search::new(all, script, order);
     let found = search.run(effort);
     if found == Some(true) {
-        // A longer one that led nowhere may have held more of unknown outcome.
+        // A longer dead-end prefix may have contained more indeterminate transactions.
         search.longest = search.frames.iter().filter_map(|frame| frame.taken).collect();
     } else {
         search.keep_longest();
@@ -55,13 +55,13 @@ pub(super) fn search(
     }
 }
 
-/// A moment between two transactions.
+/// One level of the backtracking stack: the choice of the next transaction.
 struct Frame {
-    /// Who may come next, the likeliest last.
+    /// The untried candidates, most likely last.
     next: Vec<u32>,
-    /// Whether those of unknown outcome were tried, too.
+    /// Whether the indeterminate transactions need no further consideration here.
     is_whole: bool,
-    /// Who was taken, and what the keys held before.
+    /// The transaction executed at this level; `undo` has the key states that it replaced.
     taken: Option<u32>,
     undo: Vec<(Key, Held)>,
 }
@@ -70,31 +70,31 @@ struct Search<'s> {
     all: &'s Transactions,
     script: &'s Script,
     order: Order,
-    /// Those that succeeded, and those that may have happened, in the order in which they began.
+    /// The successful transactions in invocation order; likewise for the indeterminate ones.
     certain: Vec<u32>,
     possible: Vec<u32>,
-    /// All certain ones before this place are done.
+    /// All entries of `successful` before this index have been executed.
     low: usize,
-    /// The certain ones of each client, where only their order counts, and how many of the first
-    /// ones are done. Nothing if there are too many clients.
+    /// Under session order, each client's successful transactions and how many leading ones have
+    /// been executed. Empty if there are too many clients.
     clients: Vec<(Vec<u32>, usize)>,
     is_done: Vec<bool>,
     n_left: usize,
     held: Vec<Held>,
-    /// Keys of which what they hold depends on what they held before.
+    /// The lists and counters, whose state depends on their previous state.
     grown: FxHashSet<Key>,
-    /// Stands for what is done and what the keys hold.
+    /// Hash of the current configuration: the executed set and all key states.
     moment: u128,
     seen: FxHashSet<u128>,
     frames: Vec<Frame>,
-    /// The longest order so far, and how much of it the frames still have.
+    /// The longest valid prefix so far; its first `n_common` entries match `frames`.
     longest: Vec<u32>,
     n_common: usize,
-    /// Whether somebody who may come next was ever left out.
+    /// Whether a candidate was ever skipped, in which case failure proves nothing.
     is_cut: bool,
 }
 
-/// Two numbers of 64 bits, since a search that mistook one moment for another could accuse.
+/// Returns a 128-bit hash, because a collision of configurations could cause a false positive.
 fn hash(of: impl std::hash::Hash) -> u128 {
     let mixed = |mut number: u64| {
         number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -106,7 +106,7 @@ fn hash(of: impl std::hash::Hash) -> u128 {
     u128::from(mixed(one)) << 64 | u128::from(mixed(other.rotate_left(17)))
 }
 
-/// The transactions that succeeded of each client; nothing if there are too many clients.
+/// Groups the successful transactions by session. Returns no groups if there are too many.
 fn clients(all: &Transactions) -> Vec<(Vec<u32>, usize)> {
     let n_clients = all.sessions.iter().max().map_or(0, |last| *last as usize + 1);
     if n_clients > CLIENTS_MAX {
@@ -144,7 +144,7 @@ impl<'s> Search<'s> {
             frames: Vec::new(),
             longest: Vec::new(),
             n_common: 0,
-            // Too many to show what is wrong with them.
+            // With this many transactions, a failed search could not yield a witness.
             is_cut: order == Order::Session && all.len() > WINDOW,
             all,
             script,
@@ -152,7 +152,7 @@ impl<'s> Search<'s> {
         }
     }
 
-    /// Whether an order was found; `None` if the budget ended.
+    /// Returns whether an order was found, or `None` if the budget or the visited set ran out.
     fn run(&mut self, effort: &mut Effort<'_>) -> Option<bool> {
         loop {
             if self.n_left == 0 {
@@ -187,7 +187,7 @@ impl<'s> Search<'s> {
         }
     }
 
-    /// Takes the next one that fits at the newest moment.
+    /// Executes the next viable candidate of the top frame. Returns `false` if none is left.
     fn step(&mut self, effort: &mut Effort<'_>) -> Option<bool> {
         loop {
             while let Some(place) = self.frames.last_mut().and_then(|frame| frame.next.pop()) {
@@ -196,7 +196,7 @@ impl<'s> Search<'s> {
                     return Some(true);
                 }
             }
-            // Something of unknown outcome is tried only where nothing else helps.
+            // Try indeterminate transactions only after all successful ones have failed.
             if self.frames.last().is_none_or(|frame| frame.is_whole) {
                 return Some(false);
             }
@@ -277,7 +277,8 @@ impl<'s> Search<'s> {
         }
     }
 
-    /// Who may come next, the likeliest last: of those that succeeded, or of the others.
+    /// Returns the successful or the indeterminate transactions that may run next, most likely
+    /// last.
     fn next(&mut self, of_unknown: bool) -> Vec<u32> {
         let transactions = &self.all.transactions;
         let is_in_time = self.order == Order::RealTime;
@@ -313,7 +314,7 @@ impl<'s> Search<'s> {
             });
             return first;
         }
-        // One of a client whose earlier transactions are out of sight has to wait.
+        // A transaction beyond the window must wait, as its session predecessors may be unexecuted.
         let is_whole = is_in_time || !self.clients.is_empty();
         let in_sight = next.last().copied().filter(|_| next.len() >= WINDOW && !is_whole);
         let may_be_next = |place: &u32| {
@@ -323,7 +324,7 @@ impl<'s> Search<'s> {
         };
         let wanted = self.wanted(&next);
         let helps = |place: &u32| match self.script.steps(*place) {
-            // A write alone can wait until somebody reads it.
+            // A lone blind write can wait until some candidate needs to read it.
             [(key, act @ (Act::Write(_) | Act::Delete))] if !self.grown.contains(key) => {
                 let after = self.script.after(&Held::Nothing, act);
                 after.is_some_and(|after| wanted.contains(&(*key, after)))
@@ -334,7 +335,7 @@ impl<'s> Search<'s> {
         possible.filter(may_be_next).filter(is_first).filter(helps).collect()
     }
 
-    /// For each client those that may come next. Several may, if they overlapped.
+    /// Returns the transactions that may run next in each session; several, if they overlapped.
     fn first_of_clients(&self) -> Vec<u32> {
         let mut next: Vec<u32> = Vec::new();
         for (own, n_done) in &self.clients {
@@ -349,7 +350,7 @@ impl<'s> Search<'s> {
         next
     }
 
-    /// What these transactions read of others, and what is not there.
+    /// Returns the key states that the transactions `next` read but that do not currently hold.
     fn wanted(&self, next: &[u32]) -> FxHashSet<(Key, Held)> {
         let steps = next.iter().flat_map(|&place| self.script.steps(place));
         let wanted = steps.filter_map(|(key, act)| match act {

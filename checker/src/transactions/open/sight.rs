@@ -1,10 +1,10 @@
-//! Levels below prefix consistency, where a read may be old: looks for the source of each open
-//! read, so that nobody misses what the level shows.
+//! Checks levels below prefix consistency, which allow stale reads. It searches for a source of
+//! each ambiguous read such that no read misses a visible write.
 //!
-//! A source comes before its reader. A reader that sees another writer of the same key must not
-//! have read an older version, so that writer comes before the source. If it cannot, these sources
-//! are not right together, and the search remembers that. The rules are those of
-//! [`visible`](crate::transactions::visible), which knows the source of each read.
+//! A source precedes its reader. If another writer of the same key is visible to the reader, that
+//! writer must precede the source. If it cannot, the chosen sources conflict, and the solver learns
+//! a clause. The rules are those of [`visibility`](crate::transactions::visibility), which knows
+//! the source of each read.
 
 use rustc_hash::FxHashMap;
 
@@ -22,11 +22,11 @@ use crate::transactions::search::sequence::Sequence;
 use crate::transactions::times::{NONE, Recent};
 use crate::transactions::visible::visible;
 
-/// Readers that are looked at after each pass over all causes.
+/// Maximum number of violations to process after each pass of the causal check.
 const CAUSES_MAX: usize = 64;
 
-/// The graph has no circle. `likely` names the source of each open read that is tried first. Each
-/// step of `budget` is about an edge that is looked at.
+/// Searches for read sources that keep `graph` acyclic and satisfy the level. `likely` has the
+/// source to try first for each ambiguous read. A step of `budget` is roughly one edge visit.
 pub(super) fn search(
     points: &Points<'_, '_>,
     graph: &Graph,
@@ -36,7 +36,7 @@ pub(super) fn search(
 ) -> Found {
     let Some(order) = graph.order() else { return Found::Unknown };
     let sequence = |budget: u64| Sequence::new(graph, order.clone(), budget, points.facts.stop);
-    // What a reader may see depends on few others there, so old guesses are rarely wrong.
+    // At these levels a read depends on few others, so old decisions are rarely wrong.
     if points.level.isolation < Isolation::Causal {
         let mut search = Search::new(points, sequence(*budget), versions, likely);
         search.settles = true;
@@ -59,24 +59,24 @@ pub(super) fn search(
     }
 }
 
-/// Guesses that may be taken back where old ones are kept for good.
+/// Number of recent decisions that stay revocable when older ones are frozen.
 const OPEN_GUESSES: usize = if cfg!(test) { 2 } else { 128 };
 
-/// The place of a read among the steps of all transactions. Open reads are not among these steps:
-/// they stand before the next certain one, in their own order.
+/// The position of a read in program order. Ambiguous reads are not among the stored
+/// micro-operations, so they sort by index just before the next stored one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Turn {
     n_before: usize,
     open: u32,
 }
 
-/// A read of a transaction, as far as its source is known.
+/// A read whose source version is certain or currently assigned.
 #[derive(Clone, Copy)]
 struct Seen {
     key: Key,
     version: u32,
     turn: Turn,
-    /// The way that says so; nothing for a certain one.
+    /// The literal that asserts the source; `None` if the source is certain.
     way: Option<Way>,
 }
 
@@ -85,22 +85,22 @@ struct Search<'s, 'f, 'a> {
     solver: Solver<'s>,
     open: &'s [OpenRead],
     likely: &'s [usize],
-    /// The ways of the sources that were tried, by open read. Each says that the read saw it.
+    /// For each ambiguous read, the literals of the sources tried so far. Each asserts that source.
     tried: Vec<Vec<Way>>,
-    /// The open read and the source that each choice is about.
+    /// The ambiguous read and the source index that each solver variable represents.
     matters: Vec<(u32, u32)>,
-    /// Where the open reads of each transaction begin.
+    /// Index of each transaction's first ambiguous read.
     first_open: Vec<u32>,
-    /// The certain reads of transactions that have open ones.
+    /// The unambiguous reads of each transaction that also has ambiguous ones.
     certain: FxHashMap<u32, Vec<Seen>>,
-    /// Who wrote the key before in the same session, by open read.
+    /// For each ambiguous read, the latest earlier writers of its key in the same session.
     before: Vec<Vec<u32>>,
-    /// The versions of each key whose writers ended, in that order.
+    /// For each key, the versions of completed writers, in completion order.
     ended: Vec<Vec<u32>>,
     queue: Vec<u32>,
-    /// Whether a read has more sources than were tried.
+    /// Whether some read has candidate sources that were not tried.
     is_cut: bool,
-    /// Whether old guesses are kept for good, and whether that has happened.
+    /// Whether old decisions may be frozen; `has_frozen` records that some were.
     settles: bool,
     has_settled: bool,
 }
@@ -133,7 +133,7 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         }
     }
 
-    /// No sources are right together, for these reasons.
+    /// Converts an unsatisfiability proof into a result, which is unknown if sources were skipped.
     fn impossible(&self, reasons: Vec<u32>) -> Found {
         if self.is_cut {
             return Found::Unknown;
@@ -161,7 +161,7 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
                 }
                 continue;
             }
-            // Whoever went back may have lost a source.
+            // Backjumping may have unassigned the source of an earlier read.
             let is_open = |read: &u32| self.source(*read).is_none();
             self.queue = (0..self.open.len() as u32).filter(is_open).collect();
             if self.queue.is_empty() && !self.heed_causes()? {
@@ -170,7 +170,7 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         }
     }
 
-    /// The version that an open read saw, as far as that is chosen.
+    /// Returns the version currently assigned to an ambiguous read, if any.
     fn source(&self, read: u32) -> Option<Seen> {
         let is_right = |way: &&Way| self.solver.is_right(**way) == Some(true);
         let way = *self.tried[read as usize].iter().find(is_right)?;
@@ -186,7 +186,8 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         version.unwrap_or(INITIAL)
     }
 
-    /// Takes the likeliest source that is possible.
+    /// Decides on the most likely source that is still possible, or reports a conflict if there is
+    /// none.
     fn guess(&mut self, read: u32) -> Result<(), End> {
         let tried = &self.tried[read as usize];
         if let Some(&way) = tried.iter().find(|&&way| self.solver.is_right(way).is_none()) {
@@ -217,7 +218,7 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         self.points.facts.writer(version)
     }
 
-    /// Changes the order so that it keeps what was chosen.
+    /// Adds the wr and inferred ww edges that an assigned literal implies.
     fn follow(&mut self, way: Way) -> Result<(), End> {
         if !way.is_multiple_of(2) {
             return Ok(());
@@ -262,8 +263,8 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         Ok(())
     }
 
-    /// The reader sees a writer, so that its version of a key is not newer than the one that was
-    /// read. `false` if that cannot be, and something was learned.
+    /// Given that `writer` is visible to `reader`, orders its version of the key before the one
+    /// that was read. Returns `false` if that caused a conflict.
     fn sees(
         &mut self,
         reader: u32,
@@ -289,8 +290,8 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         }
     }
 
-    /// Who wrote the key and ended before a reader began, without those that ended before its
-    /// source began.
+    /// Returns the writers of the key that completed before `reader` was invoked, except those that
+    /// completed before the read's source was invoked.
     fn ended_before(&self, reader: u32, read: Seen) -> Vec<u32> {
         let facts = self.points.facts;
         let after = facts.times.after[reader as usize];
@@ -309,8 +310,8 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         newest.take_while(is_newer).take(if source.is_none() { 1 } else { usize::MAX }).collect()
     }
 
-    /// For causal consistency: a reader sees what its sources had seen. Returns whether something
-    /// came of it.
+    /// Enforces transitive visibility for causal consistency. Returns whether it added an edge or
+    /// found a conflict.
     fn heed_causes(&mut self) -> Result<bool, End> {
         let (points, level) = (self.points, self.points.level);
         if level.isolation != Isolation::Causal {
@@ -362,7 +363,7 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         Ok(true)
     }
 
-    /// The ways by which a reader saw a writer; nothing if it did for certain.
+    /// Returns the literal that makes `reader` read from `writer`; empty if that read is certain.
     fn ways_between(&self, writer: u32, reader: u32) -> Vec<Way> {
         let is_it = |seen: &Seen| self.writer(seen.version) == Some(writer);
         if self.certain.get(&reader).is_some_and(|certain| certain.iter().any(is_it)) {
@@ -376,7 +377,7 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
             .collect()
     }
 
-    /// All reads, and where those of each transaction begin.
+    /// Returns the certain and the assigned reads, and the index of each transaction's first read.
     fn all_reads(&self) -> (Vec<Read>, Vec<u32>) {
         let facts = self.points.facts;
         let (mut reads, mut first) = (Vec::new(), Vec::with_capacity(facts.len() + 1));
@@ -393,7 +394,7 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
     }
 }
 
-/// The reads of a transaction whose sources are certain.
+/// Returns the reads of `transaction` whose source is certain.
 fn certain(facts: &Facts<'_>, transaction: u32) -> Vec<Seen> {
     let [begin, _] = facts.all.transactions[transaction as usize].steps;
     let steps = (begin as usize..).zip(facts.all.steps(transaction));
@@ -410,7 +411,7 @@ fn certain(facts: &Facts<'_>, transaction: u32) -> Vec<Seen> {
     .collect()
 }
 
-/// Who wrote the key of each open read before, in the same session.
+/// Returns, for each ambiguous read, the latest earlier writers of its key in the same session.
 fn before_in_session(facts: &Facts<'_>, level: Level, open: &[OpenRead]) -> Vec<Vec<u32>> {
     let mut before = vec![Vec::new(); open.len()];
     if level.order == Order::Free || level.isolation < Isolation::ReadAtomic {
@@ -435,7 +436,7 @@ fn before_in_session(facts: &Facts<'_>, level: Level, open: &[OpenRead]) -> Vec<
     before
 }
 
-/// The versions of each key whose writers ended, in that order.
+/// Returns, for each key, the versions of completed writers in completion order.
 fn ended(facts: &Facts<'_>, level: Level) -> Vec<Vec<u32>> {
     let mut ended = vec![Vec::new(); facts.keys.len()];
     if level.order != Order::RealTime || level.isolation < Isolation::ReadAtomic {

@@ -1,4 +1,4 @@
-//! Who may have left what a read saw.
+//! Finds the candidate writers of a read when values are not unique.
 
 use rustc_hash::FxHashMap;
 
@@ -6,53 +6,53 @@ use super::script::{Held, Script};
 use crate::transactions::data::{Key, Outcome, Transaction, Transactions, Value};
 use crate::transactions::level::{Isolation, Level, Order};
 
-/// Sources that are tried for one read.
+/// Maximum number of successful, and of indeterminate, earlier writes to consider for one read.
 const TRIED_MAX: usize = 64;
 
-/// Where a read may have come from.
+/// A write that a read may have observed, or the initial state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Source {
-    /// `None` for what was there before the first transaction.
+    /// The writing transaction; `None` for the initial state.
     pub(super) writer: Option<u32>,
-    /// The value that stands for this write alone; `None` for what was there before.
+    /// The unique value assigned to the write; `None` for the initial state.
     pub(super) value: Option<Value>,
 }
 
-/// A write, with the value that stands for it alone.
+/// A write, with the unique value that identifies it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Write {
     pub(super) transaction: u32,
     pub(super) value: Value,
-    /// Whether its transaction does not write the key again.
+    /// Whether this is the transaction's last write to the key.
     pub(super) is_last: bool,
 }
 
-/// The writes that left the same in one key.
+/// The writes that produced the same state in one key.
 #[derive(Default)]
 struct Same {
-    /// Stands for what they left.
+    /// Id of the state that the writes produced.
     number: u32,
-    /// Of transactions that succeeded, in the order in which they began, each with the latest end
-    /// up to there.
+    /// Final writes of successful transactions in invocation order, each with the latest completion
+    /// time so far.
     certain: Vec<(Write, u64)>,
-    /// Of transactions of unknown outcome.
+    /// Final writes of indeterminate transactions.
     possible: Vec<Write>,
-    /// Those that nobody may read.
+    /// Aborted and intermediate writes, which no read should observe.
     odd: Vec<Write>,
 }
 
-/// Every write, by key and by what it left.
+/// An index of all writes by key and resulting state.
 #[derive(Default)]
 pub(super) struct Sources {
     writes: FxHashMap<(Key, Held), Same>,
-    /// For each key, when transactions that wrote it ended, and the latest begin of all up to
-    /// there.
+    /// For each key, the completion times of its writers in order, each with the latest invocation
+    /// time so far.
     ended: FxHashMap<Key, Vec<(u64, u64)>>,
 }
 
 impl Sources {
-    /// The writes of each transaction are added in the order in which transactions began. Returns a
-    /// number that stands for what they left.
+    /// Adds a write and returns the id of the state that it produced. Writes must be added in the
+    /// invocation order of their transactions.
     pub(super) fn add(&mut self, all: &Transactions, key: Key, held: &Held, write: Write) -> u32 {
         let one = &all.transactions[write.transaction as usize];
         let ended_ns = one.returned_ns.saturating_add(all.clock_error_ns);
@@ -74,12 +74,12 @@ impl Sources {
         number
     }
 
-    /// The number that stands for this in this key, if somebody wrote it.
+    /// Returns the id of `state` in `key`, if some transaction wrote it.
     pub(super) fn number(&self, key: Key, held: &Held) -> Option<u32> {
         self.writes.get(&(key, held.clone())).map(|same| same.number)
     }
 
-    /// To be called after all writes were added.
+    /// Sorts the write times. Call this once after adding all writes.
     pub(super) fn finish(&mut self) {
         for ended in self.ended.values_mut() {
             ended.sort_unstable();
@@ -91,18 +91,20 @@ impl Sources {
         }
     }
 
-    /// When the newest write began that ended before this transaction began.
+    /// Returns the latest invocation time among the writers of `key` that completed before
+    /// `reader_txn` was invoked.
     fn newest_ns(&self, key: Key, reading: &Transaction) -> Option<u64> {
         let ended = self.ended.get(&key)?;
         let n_ended = ended.partition_point(|&(ended_ns, _)| ended_ns < reading.invoked_ns);
         Some(ended[n_ended.checked_sub(1)?].1)
     }
 
-    /// Who may have left what a transaction read, the likeliest first, and whether there are more.
-    /// None if nobody ever wrote it. A write that nobody may read stands alone where no other fits.
+    /// Returns the candidate sources of a read, most likely first, and whether the list was
+    /// truncated. It is empty if no transaction wrote the state. A dirty write is returned only if
+    /// no other fits.
     ///
-    /// In real time, a write is out of sight once another one began after its end, and ended before
-    /// the read began. If all are, the newest stays.
+    /// Under real-time order, a write is hidden if another write began after it completed and
+    /// completed before the read began. If all candidates are hidden, the newest is kept.
     pub(super) fn of_read(
         &self,
         all: &Transactions,
@@ -173,7 +175,8 @@ impl Sources {
     }
 }
 
-/// Small for a write that ended shortly before the read did; large for one that came later.
+/// Returns a sort key that ranks writes completed shortly before the read first and later writes
+/// last.
 fn nearness(reading: &Transaction, writing: &Transaction) -> (bool, u64) {
     if writing.invoked_ns > reading.returned_ns {
         return (true, writing.invoked_ns);

@@ -1,22 +1,23 @@
-//! Transactions that read a key twice and saw two things, although they changed nothing between.
+//! Detects non-repeatable reads: a transaction reads a key twice, without writing it in between,
+//! and gets different results.
 //!
-//! They saw two writers of the key, or a writer and what was there before. One of the two came
-//! first, so what it left was old when the other one was seen. That breaks read atomic and every
-//! stronger level, whichever transactions left what was read.
+//! The reads observed two different versions. One of them is older, so one read missed a visible
+//! write. That violates read atomic and every stronger level, whichever transactions wrote the two
+//! values.
 
 use super::script::{Act, Held, Script, Words, plain};
 use crate::transactions::data::{Key, Outcome, Transactions};
 use crate::transactions::level::{Isolation, Level};
 use crate::transactions::words::{Shown, Violation};
 
-/// What such a transaction saw of a key.
+/// Two reads of one key in one transaction that returned different states.
 pub(super) struct Unsteady<'s> {
     pub(super) key: Key,
     seen: [&'s Held; 2],
 }
 
 impl<'s> Unsteady<'s> {
-    /// The first such key of a transaction, if the level forbids that.
+    /// Returns the first non-repeatable read of transaction `txn`, if `level` forbids it.
     pub(super) fn of(
         all: &Transactions,
         script: &'s Script,
@@ -34,13 +35,14 @@ impl<'s> Unsteady<'s> {
             let (_, Act::Read(first)) = before.next()? else { return None };
             let is_unsteady = first != held
                 && before.all(|(_, act)| !act.changes())
-                // A step that nobody knows may have changed the key.
+                // An unsupported operation may have modified the key.
                 && !script.touches(place, *key);
             is_unsteady.then_some(Unsteady { key: *key, seen: [first, held] })
         })
     }
 
-    /// The first such transaction of a history, with what is wrong with it.
+    /// Returns the first transaction with a non-repeatable read, and the violation that describes
+    /// it.
     pub(super) fn first(
         all: &Transactions,
         script: &Script,

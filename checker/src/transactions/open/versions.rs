@@ -1,9 +1,9 @@
-//! The same history with a value of its own for each write, so that a value says whose write was
-//! read.
+//! Rewrites a history so that every write has a distinct value, which then identifies the write
+//! that a read observed.
 //!
-//! Where several transactions may have left what a read saw, the read is open: it is left out, and
-//! [`decide`](super::decide) looks for its source. A list that is deleted becomes a
-//! register, whose values are whole lists; who appended to it followed another write.
+//! A read with several candidate writers is *ambiguous*. It is left out, and
+//! [`decide`](super::decide) searches for its source. A list that gets deleted becomes a register
+//! whose values are whole lists, and an append to it becomes a read followed by a write.
 
 use rustc_hash::FxHashMap;
 
@@ -15,41 +15,44 @@ use crate::transactions::effort::Effort;
 use crate::transactions::facts::{Facts, LOOSE};
 use crate::transactions::level::{Isolation, Level, Order};
 
-/// A read that several transactions may have left.
+/// A read that may have observed any of several writes.
 pub(super) struct OpenRead {
     pub(super) reader: u32,
     pub(super) key: Key,
-    /// The number of steps before it.
+    /// Number of micro-operations in the rewritten history that precede the read.
     pub(super) step: usize,
-    /// Stands for what it saw.
+    /// Id of the observed state.
     pub(super) seen: u32,
-    /// The likeliest first.
+    /// The candidate sources, most likely first.
     pub(super) sources: Vec<Source>,
-    /// Whether there are more than these.
+    /// Whether `sources` was truncated.
     pub(super) has_more: bool,
 }
 
-/// A history with a value of its own for each write.
+/// A history rewritten so that every write has a distinct value, and its ambiguous reads.
 pub(super) struct Versions {
     pub(super) all: Transactions,
     pub(super) open: Vec<OpenRead>,
-    /// Whether what is said of the level holds for the whole history, not only what breaks it.
+    /// Whether the rewrite lost no constraint. If it did, only violations carry over to the
+    /// original.
     pub(super) is_whole: bool,
-    /// What each write left, as a number that stands for it.
+    /// The id of the state that each write produced.
     left: FxHashMap<Value, u32>,
-    /// The same for what each key held at first.
+    /// The id of each key's initial state.
     first: Vec<u32>,
-    /// Transactions of unknown outcome that count as happened, since somebody may have seen them.
+    /// Marks indeterminate transactions that are treated as committed because a read may have
+    /// observed them.
     is_unsure: Vec<bool>,
 }
 
-/// What of a level matters here: levels that agree in it have the same versions.
+/// The properties of a level that affect the rewrite. Levels that agree on them share one rewritten
+/// history.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Matters {
     sees_undone: bool,
     is_in_time: bool,
     follows: bool,
-    /// Steps that nobody knows matter by the whole level.
+    /// The whole level, which matters only if there are unsupported operations.
     level: Option<Level>,
 }
 
@@ -66,13 +69,13 @@ impl Matters {
     }
 }
 
-/// Stands for what a key held at first where nobody wrote it.
+/// The id of an initial state that no transaction writes.
 const ONLY_FIRST: u32 = u32::MAX - 1;
 
 impl Versions {
-    /// What matters for this level. The transactions lack the reads that are open, so that what is
-    /// wrong with them is wrong whatever those saw. What may have happened did, at the very end if
-    /// nobody saw it. `None` if the effort ended first.
+    /// Rewrites `original` for `level`, or returns `None` if the budget runs out. Ambiguous reads
+    /// are omitted, so a violation in the result holds whichever writes they observed.
+    /// Indeterminate writers count as committed, and can be ordered last if no read observed them.
     pub(super) fn of(
         whole: &Transactions,
         script: &Script,
@@ -83,10 +86,11 @@ impl Versions {
         let is_filled = begins_with_elements(whole, script);
         let mut builder = Builder::with_names_of(whole);
         if !is_filled {
-            // What registers hold at first is said by the script.
+            // The initial register values come from `ops`, not from inference.
             builder.begins_empty();
         }
-        // Only one transaction at a time may write a key there, so who appends has seen the list.
+        // These levels forbid concurrent writers of a key, so an appender has seen the current
+        // list.
         let follows = level.isolation >= Isolation::SnapshotIsolation;
         let mut making = Making {
             whole,
@@ -123,18 +127,19 @@ impl Versions {
         Some(made)
     }
 
-    /// What a write left, as a number that stands for it.
+    /// Returns the id of the state that `write` produced.
     pub(super) fn left_by(&self, write: Value) -> u32 {
         self.left.get(&write).copied().unwrap_or(u32::MAX)
     }
 
-    /// The same for what a key held at first.
+    /// Returns the id of the initial state of `key`.
     pub(super) fn at_first(&self, key: Key) -> u32 {
         self.first[key.0 as usize]
     }
 
-    /// A list for each transaction that may be missing: nobody knows its outcome, and no certain
-    /// read saw it.
+    /// Returns an empty literal list for each transaction that may be omitted, and `None` for the
+    /// rest. A transaction may be omitted if it is indeterminate and no unambiguous read observed
+    /// it.
     pub(super) fn may_be_missing(&self, facts: &Facts<'_>) -> Vec<Option<Vec<u32>>> {
         let mut missing: Vec<Option<Vec<u32>>> =
             self.is_unsure.iter().map(|is_unsure| is_unsure.then(Vec::new)).collect();
@@ -153,13 +158,13 @@ struct Making<'m> {
     kinds: Kinds,
     level: Level,
     follows: bool,
-    /// Whether lists may have held elements before the first transaction.
+    /// Whether lists may have had elements before the first transaction.
     is_filled: bool,
     builder: Builder,
     sources: Sources,
-    /// Stands for what nobody wrote.
+    /// Placeholder values for states that were read but never written.
     unwritten: FxHashMap<(Key, Held), Value>,
-    /// The writes of each transaction, in order.
+    /// The writes of each transaction, in program order.
     own: Vec<Vec<(Key, Value)>>,
     made: Versions,
 }
@@ -188,7 +193,7 @@ impl Making<'_> {
                     Act::Append(value) => self.kinds.before(*key, *value),
                     _ => Some(Held::Nothing),
                 });
-                // A list that nobody saw matters to nobody.
+                // The exact contents of a list that no read observed are irrelevant.
                 let held = before.and_then(|before| script.after(&before, act));
                 let held = held.unwrap_or_else(|| Held::List([Value::UNSEEN].into()));
                 let value = self.new_value(&held);
@@ -238,9 +243,10 @@ impl Making<'_> {
                     match seen {
                         Outside::Saw(held) => self.read(place, *key, held),
                         Outside::Own => {}
-                        // The unknown step may stand between the two.
+                        // The unsupported operation may lie between the write and the read.
                         Outside::Missed if script.touches(place, *key) => {}
-                        // There it only matters whether somebody wrote it.
+                        // At read uncommitted, it only matters whether some transaction wrote the
+                        // value.
                         Outside::Missed if self.level.isolation == Isolation::ReadUncommitted => {
                             self.read(place, *key, script.seen(act).unwrap_or_default());
                         }
@@ -274,13 +280,13 @@ impl Making<'_> {
             outcome: one.outcome,
         };
         if has_happened && one.outcome == Outcome::Unknown {
-            // At any time after its begin.
+            // The transaction may have committed at any time after its invocation.
             (ended.outcome, ended.returned_ns) = (Outcome::Ok, u64::MAX);
         }
         self.builder.end(ended);
     }
 
-    /// A read of what others left.
+    /// Adds a read of another transaction's write, or records it as ambiguous.
     fn read(&mut self, reader: u32, key: Key, held: Held) {
         if self.script.is_blurred(self.whole, self.level, reader, key) {
             return;
@@ -312,24 +318,24 @@ impl Making<'_> {
             }),
         };
         if source.is_none() && self.is_filled {
-            // Only lists may have begun with more than the script says.
+            // Only lists may have had initial contents beyond those in `ops`.
             self.builder.read(key, Seen::Nothing);
         }
         self.builder.read(key, seen);
     }
 }
 
-/// What a read says of other transactions.
+/// What a read reveals about other transactions, after discounting its own transaction's writes.
 enum Outside {
-    /// They had left this.
+    /// Other transactions had left this state.
     Saw(Held),
-    /// Nothing, since it saw what its own transaction had written.
+    /// The read observed its own transaction's write and reveals nothing about others.
     Own,
-    /// It missed what its own transaction had written.
+    /// The read missed its own transaction's write.
     Missed,
 }
 
-/// `own` is what the transaction had done to the key before.
+/// Classifies a read of `observed`, given the transaction's earlier updates `own` to the same key.
 fn outside<'a>(script: &Script, own: impl Iterator<Item = &'a Act>, seen: &Held) -> Outside {
     let own: Vec<&Act> = own.collect();
     if own.iter().any(|act| !matches!(act, Act::Append(_))) {

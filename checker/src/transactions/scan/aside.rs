@@ -1,21 +1,22 @@
-//! What stands beside transactions in a file.
+//! Collects the parts of a transaction file that are not transactions: nemesis events and errors.
 
 use rustc_hash::FxHashMap;
 
-/// What stands beside the transactions, for the readers that know all of it.
+/// The raw nemesis events and errors of a scanned file, for the general parsers to interpret.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Aside {
-    /// What a nemesis says: the line's number, its time, and its bytes.
+    /// The line number, time and bytes of each non-client event.
     pub(crate) marks: Vec<(u32, u64, Vec<u8>)>,
-    /// Why transactions failed or are unknown: the line's number, and a place in `errors`.
+    /// For each failed or indeterminate transaction, its completion line and an index into
+    /// `errors`.
     pub(crate) failures: Vec<(u32, u32)>,
-    /// The different errors as they stand in the file.
+    /// The distinct errors, as written in the file.
     pub(crate) errors: Vec<Vec<u8>>,
     places: FxHashMap<Vec<u8>, u32>,
 }
 
 impl Aside {
-    /// Keeps why the transaction failed that ends on this line.
+    /// Records the error of the transaction that completes on `line`.
     pub(super) fn keep_error(&mut self, line: u32, error: &[u8]) {
         let place = match self.places.get(error) {
             Some(&place) => place,

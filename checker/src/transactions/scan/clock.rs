@@ -1,25 +1,25 @@
-//! When the lines of a file were written, by what they say of it.
+//! Assigns a time to each line of a file, from its timestamp or its position.
 
-/// The times of lines.
+/// The timestamp state of the line scanner.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Clock {
-    /// Whether lines may come a little later than others with newer times.
+    /// Whether lines come from a live run, where they may arrive slightly out of time order.
     pub(super) is_queue: bool,
-    /// Whether lines have times; unknown before the first one.
+    /// Whether lines have timestamps; `None` before the first line.
     pub(super) has_times: Option<bool>,
     newest_ns: Option<u64>,
     told_ns: u64,
-    /// When the newest transaction ended that is known to have ended.
+    /// Completion time of the latest transaction with a known outcome.
     pub(super) ended_ns: Option<u64>,
     pub(super) has_ties: bool,
 }
 
-/// The time between two lines of a file without times.
+/// The synthetic interval between two lines of a file without timestamps.
 const STEP_NS: u64 = 1_000;
 
 impl Clock {
-    /// The time of the next line; `None` if the lines are not in the order of their times. Those of
-    /// EDN say which came first, so none of them has the time of another one.
+    /// Returns the time of the next line, or `None` if timestamps decrease or only some lines have
+    /// one. In EDN, line order is authoritative, so the times are made strictly increasing.
     pub(super) fn time_ns(&mut self, told_ns: Option<u64>, is_edn: bool) -> Option<u64> {
         let has_time = told_ns.is_some();
         if *self.has_times.get_or_insert(has_time) != has_time {

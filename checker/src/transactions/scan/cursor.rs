@@ -13,15 +13,15 @@ pub(super) struct Cursor<'b> {
     pub(super) is_edn: bool,
 }
 
-/// A key or a value as it stands in the file.
+/// A scalar key or value, as written in the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Word<'b> {
     Nothing,
-    /// A whole number, with its digits.
+    /// A non-negative integer and its digits.
     Number(u64, &'b [u8]),
-    /// A text without escapes, without its quotes.
+    /// The contents of a string that has no escapes.
     Text(&'b [u8]),
-    /// A keyword of EDN, without its colon.
+    /// An EDN keyword, without its colon.
     Keyword(&'b [u8]),
 }
 
@@ -30,7 +30,8 @@ impl<'b> Cursor<'b> {
         Cursor { bytes, at: 0, is_edn }
     }
 
-    /// The next byte that is not white space. Commas are white space in EDN.
+    /// Skips whitespace and returns the next byte without consuming it. Commas are whitespace in
+    /// EDN.
     #[inline]
     pub(super) fn next(&mut self) -> Option<u8> {
         loop {
@@ -47,7 +48,8 @@ impl<'b> Cursor<'b> {
         (self.next()? == byte).then(|| self.at += 1)
     }
 
-    /// Whether an item follows. Behind the last one, the closing bracket is passed.
+    /// Returns whether the collection has another item, consuming the separator or the closing
+    /// bracket.
     #[inline]
     pub(super) fn has_more(&mut self, is_first: bool, close: u8) -> Option<bool> {
         let byte = self.next()?;
@@ -62,7 +64,7 @@ impl<'b> Cursor<'b> {
         Some(true)
     }
 
-    /// Whether nothing but white space is left.
+    /// Returns whether only whitespace remains.
     pub(super) fn is_at_end(&mut self) -> bool {
         self.next().is_none()
     }
@@ -76,26 +78,26 @@ impl<'b> Cursor<'b> {
         Some(token)
     }
 
-    /// A text without escapes, behind its first quote.
+    /// Parses a string without escapes, starting just after its opening quote.
     #[inline]
     fn text(&mut self) -> Option<&'b [u8]> {
         self.token(scanner::Cursor::text_bytes)
     }
 
-    /// A keyword behind its colon, or a symbol.
+    /// Parses a symbol, or a keyword whose colon is already consumed.
     #[inline]
     fn symbol(&mut self) -> Option<&'b [u8]> {
         self.token(scanner::Cursor::symbol).filter(|_| self.ends_here().is_some())
     }
 
-    /// Whether a word may end here.
+    /// Returns `Some` if the cursor is at a delimiter or the end of the line.
     #[inline]
     fn ends_here(&self) -> Option<()> {
         let next = self.bytes.get(self.at);
         next.is_none_or(|byte| b" ,\t\n\r]}".contains(byte)).then_some(())
     }
 
-    /// What a field or a function is called: a text in JSON, a keyword in EDN.
+    /// Parses a field or function name: a string in JSON, a keyword in EDN.
     #[inline]
     pub(super) fn name(&mut self) -> Option<&'b [u8]> {
         self.at += 1;
@@ -106,7 +108,7 @@ impl<'b> Cursor<'b> {
         }
     }
 
-    /// A whole number.
+    /// Parses a non-negative decimal integer.
     #[inline]
     pub(super) fn number(&mut self) -> Option<u64> {
         self.token(scanner::Cursor::number).filter(|_| self.ends_here().is_some())
@@ -136,8 +138,8 @@ impl<'b> Cursor<'b> {
         })
     }
 
-    /// Takes numbers of up to nine digits that another number follows: most of what there is to read
-    /// in a list. It ends before anything else. If it took one, an item stands here.
+    /// Fast path for list elements: parses numbers of up to nine digits, as long as another number
+    /// follows. If it parsed any, the cursor is left at an item.
     #[inline]
     pub(super) fn small_numbers(&mut self, into: &mut Vec<Value>) {
         let mut bytes = &self.bytes[self.at..];
@@ -151,7 +153,7 @@ impl<'b> Cursor<'b> {
                 }
             }
             let length = bytes.len() - rest.len();
-            // Only if another number stands behind it.
+            // Consume the number only if another number follows.
             let next = match rest {
                 [b',', b' ', next @ ..] | [b',', next @ ..] => next,
                 [b' ', next @ ..] if self.is_edn => next,
@@ -168,7 +170,7 @@ impl<'b> Cursor<'b> {
         self.at = self.bytes.len() - bytes.len();
     }
 
-    /// Goes past one value of any shape, which is not examined yet.
+    /// Skips one value of any shape without validating it, and returns its bytes.
     pub(super) fn skip(&mut self) -> Option<&'b [u8]> {
         let first = self.next()?;
         let begin = self.at;
@@ -187,7 +189,7 @@ impl<'b> Cursor<'b> {
                 b'[' | b'{' | b'(' => depth += 1,
                 b']' | b'}' | b')' => depth = depth.checked_sub(1)?,
                 b'"' => self.at += text_length(&rest[length..])? - 1,
-                // A character of EDN may be a bracket, and a comment may hold one.
+                // Give up on EDN character literals and comments, which may contain brackets.
                 _ => return None,
             }
             if depth == 0 {

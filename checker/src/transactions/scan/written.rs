@@ -1,4 +1,4 @@
-//! Whether the answer of a transaction writes what its request asked for, without keeping either.
+//! Compares the writes in a transaction's request and response by hash, without storing either.
 
 use std::hash::BuildHasher;
 
@@ -6,7 +6,7 @@ use rustc_hash::FxBuildHasher;
 
 use super::cursor::Word;
 
-/// A hash of the values that a transaction writes, in their order.
+/// A hash of the values that a transaction writes, in program order.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Written(u64);
 

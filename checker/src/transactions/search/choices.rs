@@ -1,27 +1,27 @@
-//! Choices between two ways, and what was learned of them: which cannot all be right together.
+//! A conflict-driven clause-learning (CDCL) solver core, with two watched literals and first-UIP
+//! learning (Marques-Silva and Sakallah 1999).
 //!
-//! A circle names the choices that it rests on. From them follows a smaller set that is wrong by
-//! itself, and that is remembered, so that no mistake is made twice (Marques-Silva and Sakallah
-//! 1999).
+//! The caller reports a cycle as a conflict among the literals that imply its edges. The solver
+//! derives a *nogood* from it, a set of literals that cannot all be true, so that the same conflict
+//! never recurs.
 
 const NONE: u32 = u32::MAX;
 
-/// One way of a choice: twice its number, and one more for the second way.
+/// A solver literal: twice the variable's index, plus one if it is negated.
 pub(in crate::transactions) type Way = u32;
 
-/// The other way of the same choice.
 pub(in crate::transactions) fn other(way: Way) -> Way {
     way ^ 1
 }
 
-/// Ways that cannot all be right.
+/// A set of literals that cannot all be true; the negation of a learned clause.
 struct Banned {
-    /// The first two are looked at: while both are open or wrong, there is nothing to do.
+    /// The first two literals are watched: while neither is true, the nogood implies nothing.
     ways: Vec<Way>,
     reason: u32,
 }
 
-/// A circle, or several that together leave no choice.
+/// A node of the unsatisfiability proof: a cycle's vertices, or a derivation from earlier reasons.
 struct Reason {
     points: Vec<u32>,
     because: Vec<u32>,
@@ -29,22 +29,22 @@ struct Reason {
 
 #[derive(Clone, Copy)]
 struct Choice {
-    /// The way that was taken, or [`NONE`].
+    /// The literal of this variable that is true, or [`NONE`] if it is unassigned.
     taken: Way,
-    /// How many guesses there were.
+    /// The decision level at which the variable was assigned.
     depth: u32,
-    /// The banned set that left no other way; missing for a guess.
+    /// The nogood that implied the assignment; [`NONE`] for a decision.
     by: u32,
-    /// Why the way is right whatever is guessed.
+    /// For an assignment at level 0, the id of the reason that proves it.
     reason: u32,
     is_seen: bool,
 }
 
-/// What follows from a contradiction.
+/// The result of conflict analysis.
 pub(in crate::transactions) enum Lesson {
-    /// Go back to this many guesses; the way that follows is taken then.
+    /// The solver backjumped to this decision level and assigned the asserting literal.
     Back(u32),
-    /// There is no order, for these reasons.
+    /// No order exists, as the reasons with these ids prove.
     Impossible(Vec<u32>),
 }
 
@@ -52,21 +52,21 @@ pub(in crate::transactions) enum Lesson {
 pub(in crate::transactions) struct Choices {
     choices: Vec<Choice>,
     banned: Vec<Banned>,
-    /// The banned sets that look at each way.
+    /// For each literal, the nogoods that watch it.
     watched: Vec<Vec<u32>>,
-    /// The ways that were taken, in order.
+    /// The true literals, in assignment order.
     trail: Vec<Way>,
-    /// How long the trail was before each guess.
+    /// The length of the trail before each decision.
     guesses: Vec<usize>,
-    /// How much of the trail was looked at.
+    /// Index of the first trail entry that has not been propagated.
     next: usize,
-    /// How many banned sets were looked at since somebody asked.
+    /// Number of nogoods visited since the last call of `take_work`.
     n_looked_at: u64,
     reasons: Vec<Reason>,
 }
 
 impl Choices {
-    /// A new choice, as its first way.
+    /// Creates a variable and returns its positive literal.
     pub(in crate::transactions) fn add(&mut self) -> Way {
         let open = Choice { taken: NONE, depth: 0, by: NONE, reason: NONE, is_seen: false };
         self.choices.push(open);
@@ -74,7 +74,7 @@ impl Choices {
         2 * (self.choices.len() as u32 - 1)
     }
 
-    /// Whether a way is right; `None` while that is open.
+    /// Returns the truth value of `literal`, or `None` if it is unassigned.
     pub(in crate::transactions) fn is_right(&self, way: Way) -> Option<bool> {
         let taken = self.choices[way as usize / 2].taken;
         (taken != NONE).then_some(taken == way)
@@ -105,10 +105,10 @@ impl Choices {
         self.reasons.len() as u32 - 1
     }
 
-    /// The next way that was taken and not looked at, after what follows from it was taken, too.
+    /// Propagates the next literal on the trail and returns it, or `None` if all are propagated.
     ///
     /// # Errors
-    /// The banned set that is broken.
+    /// Returns the id of a nogood whose literals are all true.
     pub(in crate::transactions) fn next(&mut self) -> Result<Option<Way>, u32> {
         let Some(&way) = self.trail.get(self.next) else { return Ok(None) };
         self.next += 1;
@@ -145,25 +145,25 @@ impl Choices {
         broken.map_or(Ok(Some(way)), Err)
     }
 
-    /// How many banned sets were looked at since this was asked last.
+    /// Returns and resets the number of nogoods visited.
     pub(in crate::transactions) fn take_work(&mut self) -> u64 {
         std::mem::take(&mut self.n_looked_at)
     }
 
-    /// Learns from a banned set that is broken.
+    /// Analyses the conflict of a nogood whose literals are all true.
     pub(in crate::transactions) fn learn_from(&mut self, banned: u32) -> Lesson {
         let Banned { ways, reason } = &self.banned[banned as usize];
         self.learn(&ways.clone(), vec![*reason])
     }
 
-    /// Learns from a circle that rests on these ways.
+    /// Analyses the conflict of a cycle through `vertices` whose edges `literals` imply.
     pub(in crate::transactions) fn learn_of(&mut self, points: Vec<u32>, ways: &[Way]) -> Lesson {
         let reason = self.reason(points, Vec::new());
         self.learn(ways, vec![reason])
     }
 
-    /// All of the ways were taken, and they cannot all be right. Those of the last guess are traced
-    /// back to the one that all of them follow from.
+    /// Resolves the conflicting `literals` back to the first unique implication point, learns the
+    /// resulting nogood and backjumps.
     fn learn(&mut self, ways: &[Way], mut because: Vec<u32>) -> Lesson {
         let depth_of = |way: &Way| self.choices[*way as usize / 2].depth;
         let depth = ways.iter().map(depth_of).max().unwrap_or(0);
@@ -192,7 +192,7 @@ impl Choices {
             self.look(&others, depth, &mut learned, &mut n_open, &mut because);
         };
         learned.iter().for_each(|&way| self.choices[way as usize / 2].is_seen = false);
-        // The newest of the others is looked at beside the root.
+        // Watch the UIP and the literal with the next highest decision level.
         learned
             .sort_unstable_by_key(|&way| std::cmp::Reverse(self.choices[way as usize / 2].depth));
         let back = learned.first().map_or(0, |&way| self.choices[way as usize / 2].depth);
@@ -208,7 +208,8 @@ impl Choices {
         Lesson::Back(back)
     }
 
-    /// Notes ways that were not noted before: how many are of the last guess, and which are older.
+    /// Marks unseen literals during conflict analysis. Counts those of the conflict level and
+    /// collects those of lower levels.
     fn look(
         &mut self,
         ways: &[Way],
@@ -227,7 +228,7 @@ impl Choices {
         }
     }
 
-    /// Forgets all guesses but the first ones.
+    /// Undoes all assignments above decision level `level`.
     pub(in crate::transactions) fn forget(&mut self, kept: u32) {
         let Some(&length) = self.guesses.get(kept as usize) else { return };
         for way in self.trail.drain(length..) {
@@ -237,13 +238,13 @@ impl Choices {
         self.next = self.next.min(length);
     }
 
-    /// How many guesses may still be taken back.
+    /// Returns the current decision level.
     pub(in crate::transactions) fn n_guesses(&self) -> usize {
         self.guesses.len()
     }
 
-    /// Keeps the first guesses for good, whatever is learned later. From now on a contradiction
-    /// proves nothing, since it may rest on them.
+    /// Makes the first `n_decisions` decisions permanent. After that, unsatisfiability proves
+    /// nothing, because it may depend on them.
     pub(in crate::transactions) fn settle(&mut self, n_guesses: usize) {
         let Some(&begin) = self.guesses.first() else { return };
         let end = self.guesses.get(n_guesses).copied().unwrap_or(self.trail.len());
@@ -257,7 +258,7 @@ impl Choices {
         self.guesses.drain(..n_guesses.min(self.guesses.len()));
     }
 
-    /// The points on all circles that lead to these reasons.
+    /// Returns the vertices on all cycles from which these reasons were derived.
     pub(in crate::transactions) fn involved(&self, mut reasons: Vec<u32>) -> Vec<u32> {
         let mut is_known = vec![false; self.reasons.len()];
         let mut involved = Vec::new();

@@ -1,61 +1,61 @@
-//! A complete order of points that takes more edges (Pearce and Kelly 2007).
+//! Maintains a topological order while edges are added (Pearce and Kelly 2007).
 
 use super::super::graph::Graph;
 
 const NONE: u32 = u32::MAX;
 
-/// The first point is before the second.
+/// A directed edge, as its source and target vertex.
 pub(in crate::transactions) type Edge = (u32, u32);
 
-/// An edge that was added to those that are certain.
+/// An edge that the search added to the graph of certain edges.
 struct Added {
     edge: Edge,
-    /// The edge before it that begins, and that ends, at the same point.
+    /// The previous added edge with the same source, and the previous one with the same target.
     before: [u32; 2],
-    /// The choice that it follows from.
+    /// The caller's tag for the edge, which identifies the literals that imply it.
     choice: u32,
 }
 
-/// Why the order has no room for an edge.
+/// Why an edge could not be added to the order.
 pub(in crate::transactions) enum Full {
     Circle(Circle),
-    /// The budget ended, or the caller wants no answer any more.
+    /// The budget ran out, or the caller cancelled the search.
     Budget,
 }
 
-/// A circle that an edge would close.
+/// The cycle that a new edge would close.
 pub(in crate::transactions) struct Circle {
     pub(in crate::transactions) points: Vec<u32>,
-    /// What the other edges on it follow from; certain ones follow from nothing.
+    /// The tags of the added edges on the cycle. Certain edges have no tag.
     pub(in crate::transactions) choices: Vec<u32>,
 }
 
-/// Edges that are looked at before the caller is asked whether to go on. Tests have few.
+/// Edge visits between two polls of the stop callback. Tests poll often, as their graphs are small.
 const PATIENCE: u64 = if cfg!(test) { 4 } else { 1 << 16 };
 
 pub(in crate::transactions) struct Sequence<'s> {
     after: &'s Graph,
     before: Graph,
-    /// The points in order.
+    /// The vertices in topological order.
     pub(in crate::transactions) at: Vec<u32>,
-    /// Where each point stands.
+    /// The index of each vertex in `order`.
     pub(in crate::transactions) place: Vec<u32>,
     added: Vec<Added>,
-    /// The newest added edge that begins, and that ends, at each point.
+    /// For each vertex, the newest added edge that leaves it and the newest that enters it.
     newest: [Vec<u32>; 2],
     visited: Vec<u32>,
     visit: u32,
-    /// By which point, and by which added edge, a point was reached.
+    /// The vertex and the added edge through which the search reached each vertex.
     reached_by: Vec<(u32, u32)>,
-    /// Edges that may still be looked at.
+    /// The remaining number of edge visits.
     pub(in crate::transactions) budget: u64,
     stop: Option<&'s (dyn Fn() -> bool + Sync)>,
-    /// The budget at which to ask next.
+    /// The value of `budget` at which the stop callback is next polled.
     ask_at: u64,
 }
 
 impl<'s> Sequence<'s> {
-    /// `at` is an order that keeps the graph.
+    /// Starts from `order`, which must be a topological order of `graph`.
     pub(in crate::transactions) fn new(
         graph: &'s Graph,
         at: Vec<u32>,
@@ -82,12 +82,12 @@ impl<'s> Sequence<'s> {
         }
     }
 
-    /// How many edges were added.
+    /// Returns the number of added edges.
     pub(in crate::transactions) fn n_added(&self) -> usize {
         self.added.len()
     }
 
-    /// Forgets all edges but those that were added first. The order stays: it keeps what is left.
+    /// Removes all but the first `n_kept` added edges. The order remains valid and is unchanged.
     pub(in crate::transactions) fn forget(&mut self, kept: usize) {
         while self.added.len() > kept
             && let Some(Added { edge, before, .. }) = self.added.pop()
@@ -97,8 +97,8 @@ impl<'s> Sequence<'s> {
         }
     }
 
-    /// Makes room for an edge, and returns the points that got other places: those that moved down
-    /// from below, then the others from above. So each finds its place among those that stayed.
+    /// Adds an edge and returns the reordered vertices: those that moved earlier in ascending
+    /// order, then the others in descending order. Callers can thus re-sort them one at a time.
     pub(in crate::transactions) fn insert(
         &mut self,
         edge: Edge,
@@ -126,8 +126,10 @@ impl<'s> Sequence<'s> {
         Ok(moved)
     }
 
+    /// Deducts `edges` visits from the budget.
+    ///
     /// # Errors
-    /// If that is more than is left, or the caller wants no answer any more.
+    /// Fails if too few remain or the caller has cancelled.
     pub(in crate::transactions) fn spend(&mut self, edges: u64) -> Result<(), Full> {
         self.budget = self.budget.checked_sub(edges).ok_or(Full::Budget)?;
         if self.budget < self.ask_at {
@@ -139,8 +141,8 @@ impl<'s> Sequence<'s> {
         Ok(())
     }
 
-    /// All points between `start` and `goal` that `start` leads to, in order; with side 1, that
-    /// lead to it.
+    /// Returns the vertices between `start` and `goal` that `start` reaches, in order. With `side`
+    /// 1, it follows edges backwards. Reaching `goal` is a cycle.
     fn reach(&mut self, side: usize, start: u32, goal: u32) -> Result<Vec<u32>, Full> {
         self.visit += 1;
         let goal_place = self.place[goal as usize];

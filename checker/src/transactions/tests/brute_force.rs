@@ -1,17 +1,18 @@
-//! Every level by brute force: all orders of all transactions that may have happened.
+//! A brute-force oracle for isolation levels that tries every order of the transactions that may
+//! have committed.
 //!
-//! It knows nothing of the judge, neither its types nor its definitions. Its histories may hold
-//! anything that a file may hold: elements twice, values that nobody wrote, repeated values.
+//! It shares no types or definitions with the checker. Histories may contain anything that a file
+//! can: duplicate elements, values that were never written, and repeated values.
 
-/// Most transactions of which all orders are tried.
+/// Maximum number of transactions that the oracle accepts.
 pub(super) const MOST: usize = 7;
 
-/// How many isolations there are, from read uncommitted to serializable, and how many orders outside
-/// of transactions: none, that of clients, real time.
+/// Numbers of isolation levels (read uncommitted to serializable) and of ordering constraints
+/// (none, session order, real time).
 pub(super) const ISOLATIONS: usize = 8;
 pub(super) const ORDERS: usize = 3;
 
-/// Which levels hold: by isolation, then by order.
+/// Whether each level holds, indexed by isolation and then by ordering constraint.
 pub(super) type Holds = [[bool; ORDERS]; ISOLATIONS];
 
 #[derive(Debug, Clone, PartialEq)]
@@ -32,7 +33,7 @@ pub(super) enum End {
 #[derive(Debug, Clone)]
 pub(super) struct Txn {
     pub(super) process: u64,
-    /// What one client does up to a transaction of unknown outcome.
+    /// Session id. A client starts a new session after an indeterminate transaction.
     pub(super) session: u64,
     pub(super) begin: u64,
     pub(super) end: u64,
@@ -53,26 +54,27 @@ impl Txn {
         acts.filter(|(_, act)| matches!(act, Act::List(..) | Act::Value(..)))
     }
 
-    /// Whether it is certainly before the other one by the order outside.
+    /// Returns whether this transaction must precede `other` under ordering constraint `order` (0:
+    /// none, 1: session order, 2: real time).
     fn is_before(&self, other: &Txn, order: usize) -> bool {
         let has_ended = self.how == End::Ok && self.end < other.begin;
         has_ended && (order == 2 || order == 1 && self.session == other.session)
     }
 }
 
-/// What a key held before the first transaction.
+/// Contents of a key before the first transaction.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Start {
     pub(super) value: Option<u32>,
     pub(super) list: Vec<u32>,
 }
 
-/// The levels that hold if the keys were empty.
+/// Returns the levels that hold if all keys start empty.
 pub(super) fn holds(txns: &[Txn], n_keys: usize) -> Holds {
     holds_from(txns, &vec![Start::default(); n_keys])
 }
 
-/// The levels that hold if each key held some value that nobody wrote, or nothing.
+/// Returns the levels that hold for at least one candidate initial state.
 pub(super) fn holds_from_any(txns: &[Txn], n_keys: usize) -> Holds {
     let mut found = Holds::default();
     let choices: Vec<Vec<Start>> = (0..n_keys).map(|key| starts(txns, key)).collect();
@@ -89,7 +91,7 @@ pub(super) fn holds_from_any(txns: &[Txn], n_keys: usize) -> Holds {
     }
 }
 
-/// What a key may have held: nothing, or what was read there and never written before.
+/// Returns the possible initial states of `key`: empty, or values that were read but not written.
 fn starts(txns: &[Txn], key: usize) -> Vec<Start> {
     let is_written_by = |value: u32, time: u64| {
         let mut begun = txns.iter().filter(|txn| txn.begin < time);
@@ -129,7 +131,7 @@ fn holds_from(txns: &[Txn], start: &[Start]) -> Holds {
     found
 }
 
-/// One order after the other.
+/// Enumerates the orders of a set of committed transactions and records which levels hold.
 struct Serial<'s> {
     order: Vec<&'s Txn>,
     failed: &'s [&'s Txn],
@@ -137,7 +139,7 @@ struct Serial<'s> {
     found: &'s mut Holds,
 }
 
-/// A read that saw another transaction's work, or that of none.
+/// A read and the transaction that it read from. `source` is `None` for the initial state.
 #[derive(Debug, Clone, Copy)]
 struct Sight {
     reader: usize,
@@ -177,7 +179,7 @@ impl Serial<'_> {
         self.choose(&choices, &mut Vec::new(), fits);
     }
 
-    /// Each read may have several sources where values repeat.
+    /// Tries every assignment of sources to reads. A read has several if values repeat.
     fn choose(&mut self, choices: &[Vec<Sight>], chosen: &mut Vec<Sight>, fits: [bool; ORDERS]) {
         if let Some(next) = choices.get(chosen.len()) {
             for &sight in next {
@@ -196,7 +198,7 @@ impl Serial<'_> {
         }
     }
 
-    /// All elements of a list, each with who appended it; `None` for those of the start.
+    /// Returns the final list at `key`, with the writer of each element (`None` for initial ones).
     fn whole(&self, key: usize) -> Vec<(u32, Option<usize>)> {
         let start = self.start[key].list.iter().map(|value| (*value, None));
         let appended = self.order.iter().enumerate().flat_map(|(place, txn)| {
@@ -208,8 +210,8 @@ impl Serial<'_> {
         start.chain(appended).collect()
     }
 
-    /// Every value was written by somebody, and every list is a begin of the whole one, between whose
-    /// elements those of failed transactions may stand, each once.
+    /// Checks that every value read was written, and that every list read is a prefix of the final
+    /// list. Elements of failed transactions may be interleaved, each at most once.
     fn is_uncommitted(&self) -> bool {
         self.order.iter().flat_map(|txn| txn.reads()).all(|(_, act)| match act {
             Act::Value(key, value) => {
@@ -226,7 +228,7 @@ impl Serial<'_> {
         })
     }
 
-    /// Whose work each read may have seen; `None` if one saw what nobody may see.
+    /// Returns the candidate sources of each read, or `None` if a read has no legal source.
     fn sights(&self) -> Option<Vec<Vec<Sight>>> {
         let mut all = Vec::new();
         for (reader, txn) in self.order.iter().enumerate() {
@@ -253,7 +255,8 @@ impl Serial<'_> {
         Some(all)
     }
 
-    /// The last writes of others that left this value.
+    /// Returns the other transactions whose last write of `key` is `value`, and the initial state
+    /// if it matches.
     fn sources(&self, reader: usize, key: usize, value: Option<u32>) -> Vec<Option<usize>> {
         let is_source = |writer: &usize| {
             *writer != reader && value.is_some() && self.order[*writer].writes(key).last() == value
@@ -277,15 +280,15 @@ impl Serial<'_> {
         let (seen, rest) = whole.split_at(others.len());
         let is_same = seen.iter().map(|(value, _)| value).eq(others);
         let source = seen.last().and_then(|(_, writer)| *writer);
-        // Nobody sees a part of what another one appended.
+        // A read must see all of a transaction's appends or none.
         let is_whole = source.is_none() || rest.first().is_none_or(|(_, next)| *next != source);
         (is_same && is_whole && source != Some(reader)).then_some(source)
     }
 
-    /// No read missed anything that its transaction must see.
+    /// Returns whether every read sees all the writes that `isolation` requires it to see.
     fn is_isolated(&self, sights: &[Sight], isolation: usize, order: usize) -> bool {
         let n = self.order.len();
-        // Whom each transaction sees by a read or by the order outside.
+        // `direct[a][b]`: `a` reads from `b` or follows it under the ordering constraint.
         let mut direct = vec![vec![false; n]; n];
         for sight in sights {
             if let Some(source) = sight.source {
@@ -324,14 +327,14 @@ impl Serial<'_> {
     }
 }
 
-/// Whether a chain of transactions, each of which sees the one before, leads from one to another.
+/// Returns whether `from` is transitively visible to `to`.
 fn leads_to(direct: &[Vec<bool>], from: usize, to: usize) -> bool {
     direct[to][from]
         || (from + 1..to).any(|middle| direct[to][middle] && leads_to(direct, from, middle))
 }
 
-/// Whether the list is a begin of the whole one, as long as the start at least, with undone elements
-/// between.
+/// Returns whether `list` is a prefix of `final_list` with at least `n_start` elements, apart from
+/// interleaved `aborted` elements.
 fn merges(list: &[u32], whole: &[u32], undone: Vec<u32>, n_start: usize) -> bool {
     let Some((first, rest)) = list.split_first() else { return n_start == 0 };
     if whole.first() == Some(first)

@@ -1,4 +1,4 @@
-//! Single histories that are easy to get wrong.
+//! Handwritten edge cases for isolation level checking.
 
 use super::histories::history;
 use crate::transactions::data::{Builder, Ended, Outcome, Refused, Seen};
@@ -12,7 +12,7 @@ fn holds(lines: &[&str], level: &str) -> Option<bool> {
     levels(lines).holds(level.parse().expect("a level"))
 }
 
-/// Nobody reads `x`, so no read alone shows that both wrote it at the same time.
+/// No transaction reads `x`, so no single read reveals the concurrent writes to it.
 #[test]
 fn two_writers_of_a_key_that_nobody_read_break_snapshots() {
     let lines = ["0 1-9 ok: r y ,; a z 1; a x 1", "1 2-9 ok: r z ,; a y 2; a x 2"];
@@ -100,7 +100,7 @@ fn a_key_is_a_register_or_a_list() {
     assert_eq!(builder.finish().unwrap_err(), Refused::MixedKey("\"x\"".to_owned()));
 }
 
-/// The last read asks for all of 2,000 keys that one transaction wrote.
+/// One transaction writes 2,000 keys and another reads all of them.
 #[test]
 fn wide_transactions_take_no_time() {
     let writes: Vec<String> = (0..2_000).map(|key| format!("w k{key} {key}")).collect();

@@ -1,25 +1,25 @@
-//! Small histories as a store might leave them, and the damage that stores and files really show.
+//! Generates small transaction histories and damages them in ways seen in real stores and files.
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::brute_force::{Act, End, Txn};
 
-/// Values from here on are never written.
+/// Lowest of the values that no transaction writes.
 const INVENTED: u32 = 70;
 
-/// The damage that may leave open whose write a read saw.
+/// Label of the damage that can make a read's writer ambiguous.
 pub(super) const RETRIED: &str = "written again after a failure";
 
-/// A damaged history.
+/// A generated transaction history with injected damage.
 pub(super) struct Damaged {
     pub(super) txns: Vec<Txn>,
     pub(super) n_keys: usize,
-    /// What was done to it.
+    /// Labels of the kinds of damage applied.
     pub(super) damage: Vec<&'static str>,
 }
 
-/// Takes transactions at random moments, and sometimes shows an old version.
+/// A simulated store that runs random transactions and sometimes serves stale versions.
 struct Store {
     chance: ChaCha8Rng,
     /// Whether each key is a list.
@@ -70,7 +70,7 @@ impl Store {
     }
 }
 
-/// The history of this seed, with up to three damages.
+/// Generates a history from `seed` and damages it up to three times.
 pub(super) fn damaged(seed: u64) -> Damaged {
     let mut chance = ChaCha8Rng::seed_from_u64(seed);
     let n = chance.random_range(2..=6);
@@ -98,7 +98,7 @@ pub(super) fn damaged(seed: u64) -> Damaged {
     Damaged { txns, n_keys, damage }
 }
 
-/// No two events at the same time.
+/// Sorts the transactions, assigns sessions, and renumbers times so that all are distinct.
 fn in_order(txns: &mut [Txn]) {
     txns.sort_by_key(|txn| txn.begin);
     let mut sessions = [0, 1, 2];
@@ -119,7 +119,7 @@ fn in_order(txns: &mut [Txn]) {
     }
 }
 
-/// The lists that were read, of the same key as a random one, and which of them that one is.
+/// Picks a random non-empty list read. Returns all such reads of its key, and its index among them.
 fn lists<'t>(
     txns: &'t mut [Txn],
     chance: &mut ChaCha8Rng,
@@ -143,7 +143,7 @@ fn lists<'t>(
     Some((lists.into_iter().map(|(_, list)| list).collect(), before))
 }
 
-/// Changes one read, or all reads from it on that see the place, and says how.
+/// Applies one random kind of damage and returns its label, or `None` if it is not applicable.
 fn damage_once(txns: &mut [Txn], chance: &mut ChaCha8Rng) -> Option<&'static str> {
     let kind = chance.random_range(0..12);
     match kind {
@@ -209,7 +209,7 @@ fn damage_once(txns: &mut [Txn], chance: &mut ChaCha8Rng) -> Option<&'static str
     }
 }
 
-/// A client that was told of a failure writes the same value once more.
+/// Makes a write reuse the value of a failed write to the same key, as a retrying client would.
 fn retry(txns: &mut [Txn], chance: &mut ChaCha8Rng) -> Option<&'static str> {
     let writes = |txn: &Txn| -> Vec<(usize, u32)> {
         let writes = txn.acts.iter().filter_map(|act| match act {

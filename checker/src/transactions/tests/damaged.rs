@@ -1,4 +1,4 @@
-//! The judge against brute force, on histories that are damaged in every way.
+//! Compares the isolation checker with brute force on randomly damaged histories.
 
 use std::panic::catch_unwind;
 
@@ -8,7 +8,7 @@ use crate::history::testing::rounds;
 use crate::transactions::data::{Builder, Ended, Outcome, Seen, Transactions};
 use crate::transactions::{Isolation, Level, Levels, Options, Order, replay};
 
-/// The history as the judge takes it.
+/// Converts the oracle's transactions to the checker's representation.
 fn built(txns: &[Txn], begins_empty: bool) -> Transactions {
     let mut builder = Builder::new(0);
     if begins_empty {
@@ -63,7 +63,7 @@ fn text(Damaged { txns, damage, .. }: &Damaged) -> String {
     format!("{damage:?}\n{}", txns.iter().map(line).collect::<String>())
 }
 
-/// Whether two writes of one value may both have happened.
+/// Returns whether two writes that did not fail have the same key and value.
 fn writes_again(txns: &[Txn]) -> bool {
     let mut written: Vec<(usize, u32)> = txns
         .iter()
@@ -80,7 +80,7 @@ fn writes_again(txns: &[Txn]) -> bool {
     written.len() < n_written
 }
 
-/// Whether an element was appended again after a failed append.
+/// Returns whether an element occurs in both a failed append and one that did not fail.
 fn appends_again(txns: &[Txn]) -> bool {
     let appended = |failed: bool| {
         let ended = txns.iter().filter(move |txn| (txn.how == End::Fail) == failed);
@@ -89,8 +89,8 @@ fn appends_again(txns: &[Txn]) -> bool {
     appended(true).any(|act| appended(false).any(|other| other == act))
 }
 
-/// What the judge says of a history must be what brute force finds, with a witness for all that is
-/// broken. Returns how many levels it leaves open.
+/// Asserts that the checker agrees with brute force and explains every violated level. Returns the
+/// number of undecided levels.
 fn check(seed: u64, case: &Damaged, begins_empty: bool) -> usize {
     let expected: Holds = if begins_empty {
         brute_force::holds(&case.txns, case.n_keys)
@@ -107,7 +107,7 @@ fn check(seed: u64, case: &Damaged, begins_empty: bool) -> usize {
         for (order, expected) in Order::ALL.into_iter().zip(expected) {
             let level = Level { isolation, order };
             let holds = levels.holds(level);
-            // At read uncommitted, a failed append may have been seen, and so may the later one.
+            // At read uncommitted, a read may have seen either the failed append or its retry.
             if holds.is_none()
                 && isolation == Isolation::ReadUncommitted
                 && appends_again(&case.txns)
@@ -139,12 +139,12 @@ fn damaged_histories_are_judged_as_all_their_orders_say() {
     let (mut n_open, mut wrong) = (0, Vec::new());
     for seed in 0..n_seeds {
         let case = damaged(seed);
-        // Values that return are judged by other rules, with a brute force of their own.
+        // Histories with repeated values use a different algorithm, which has its own oracle.
         if writes_again(&case.txns) {
             continue;
         }
         for begins_empty in [true, false] {
-            // All that is wrong is shown, not only the first.
+            // Collect all failing seeds instead of stopping at the first.
             match catch_unwind(|| check(seed, &case, begins_empty)) {
                 Ok(n) => n_open += n,
                 Err(_) => wrong.push(seed),

@@ -8,7 +8,7 @@ use crate::transactions::data::{Key, Outcome, Packed, Step, Transactions, Value}
 use crate::transactions::level::{Isolation, Level, Order};
 use crate::transactions::start::{Start, starts};
 
-/// One transaction, with the lists that it saw.
+/// A transaction whose list reads are expanded to full lists.
 struct One {
     place: usize,
     parts: Vec<(Key, Part)>,
@@ -22,10 +22,10 @@ enum Part {
     Value(Option<Value>),
 }
 
-/// With more transactions than this, trying all orders takes too long.
+/// The largest number of transactions for which trying all orders is feasible.
 pub(super) const MOST: usize = 8;
 
-/// Whether the level holds.
+/// Returns whether some commit order of `history` satisfies `level`.
 pub(in crate::transactions) fn holds(all: &Transactions, level: Level) -> bool {
     let is_list = |key: Key| {
         !all.lists[key.0 as usize].is_empty() || {
@@ -67,7 +67,7 @@ pub(in crate::transactions) fn holds(all: &Transactions, level: Level) -> bool {
     })
 }
 
-/// Whether some order of the transactions from `fixed` on passes.
+/// Returns whether some permutation of `order[fixed..]` satisfies `passes`.
 fn any_order<'o>(
     order: &mut Vec<&'o One>,
     fixed: usize,
@@ -84,8 +84,8 @@ fn any_order<'o>(
     })
 }
 
-/// Whether a list is a begin of the whole one, between whose elements those that were undone may
-/// stand, each once.
+/// Returns whether `list` is a prefix of `full_list`, allowing each `aborted` element to be
+/// interspersed once.
 fn is_begin(list: &[Value], whole: &[Value], undone: &[Value]) -> bool {
     let Some((first, rest)) = list.split_first() else { return true };
     if whole.first() == Some(first) && is_begin(rest, &whole[1..], undone) {
@@ -95,7 +95,7 @@ fn is_begin(list: &[Value], whole: &[Value], undone: &[Value]) -> bool {
     is_begin(rest, whole, &[&undone[..place], &undone[place + 1..]].concat())
 }
 
-/// One order of commits.
+/// A candidate commit order to check against a level.
 struct Trial<'t> {
     all: &'t Transactions,
     order: &'t [&'t One],
@@ -104,7 +104,7 @@ struct Trial<'t> {
     level: Level,
 }
 
-/// A read of another transaction's version: by whom, as which part, of what, and from whom.
+/// A wr dependency: one read and the transaction that it read from (`None` for the initial value).
 struct Source {
     reader: usize,
     part: usize,
@@ -132,7 +132,7 @@ impl Trial<'_> {
         self.order[place].parts.iter().any(is_write)
     }
 
-    /// What failed transactions wrote to a key.
+    /// Returns the values that aborted transactions wrote to `key`.
     fn undone(&self, key: Key) -> Vec<Value> {
         let parts = self.failed.iter().flat_map(|one| &one.parts);
         let undone = parts.filter_map(|(other, part)| match part {
@@ -142,17 +142,17 @@ impl Trial<'_> {
         undone.collect()
     }
 
-    /// The value of a register before the first transaction.
+    /// Returns the value of a register before the first transaction.
     fn first_value(&self, key: Key) -> Option<Value> {
         self.starts.get(&key).and_then(|start| start.value)
     }
 
-    /// How many elements a list held before the first transaction.
+    /// Returns the length of a list before the first transaction.
     fn n_first(&self, key: Key) -> usize {
         self.starts.get(&key).map_or(0, |start| start.list.len())
     }
 
-    /// The whole list of a key in this order of commits.
+    /// Returns the list that `key` holds after all transactions in this commit order.
     fn whole(&self, key: Key) -> Vec<Value> {
         let start = self.starts.get(&key).into_iter().flat_map(|start| &start.list).copied();
         let parts = self.order.iter().flat_map(|one| &one.parts);
@@ -163,8 +163,8 @@ impl Trial<'_> {
         start.chain(appended).collect()
     }
 
-    /// Every list that was read is a begin of the whole one, but for what was undone, and holds what
-    /// was there at first.
+    /// Checks that every observed list includes the initial elements and, ignoring aborted
+    /// elements, is a prefix of the final list.
     fn lists_fit(&self) -> bool {
         self.order.iter().filter(|one| self.all.transactions[one.place].outcome == Outcome::Ok).all(
             |one| {
@@ -179,7 +179,7 @@ impl Trial<'_> {
         )
     }
 
-    /// Every value that was read was written by somebody.
+    /// Checks that every value read from a register is its initial value or was written.
     fn values_exist(&self) -> bool {
         self.order.iter().all(|one| {
             one.parts.iter().all(|(key, part)| match part {
@@ -195,11 +195,12 @@ impl Trial<'_> {
         })
     }
 
-    /// Whether the transaction at the first place is before the other one outside of this order.
+    /// Returns whether session or real-time order puts position `first` before position `second`.
     fn is_before(&self, first: usize, second: usize) -> bool {
         let [first, second] = [first, second].map(|place| self.order[place].place);
         let [one, other] = [first, second].map(|place| &self.all.transactions[place]);
-        // A client may ask again at the moment at which it got its answer; then the lines decide.
+        // A client may invoke again at the instant of its last completion; line order breaks the
+        // tie.
         let same_client = self.all.sessions[first] == self.all.sessions[second]
             && first < second
             && (one.returned_ns < other.invoked_ns
@@ -216,7 +217,7 @@ impl Trial<'_> {
             .all(|second| (second..self.order.len()).all(|first| !self.is_before(first, second)))
     }
 
-    /// Where each read came from; `None` if it saw what nobody may see.
+    /// Returns the writer of each read, or `None` if a read observed a state that it must not see.
     fn sources(&self) -> Option<Vec<Source>> {
         let mut sources = Vec::new();
         for (reader, one) in self.order.iter().enumerate() {
@@ -250,7 +251,7 @@ impl Trial<'_> {
                 let writer = match last {
                     None => None,
                     Some(value) => {
-                        // Only the last write of another transaction may be seen.
+                        // Only the final write of another transaction may be observed.
                         let writer = (0..self.order.len()).find(|&writer| {
                             let mut writes =
                                 self.order[writer].parts.iter().filter_map(|(other, part)| {
@@ -274,13 +275,13 @@ impl Trial<'_> {
         Some(sources)
     }
 
-    /// No read misses a version that the level shows to it.
+    /// Checks that no read misses a version that the level makes visible to it.
     fn isolated(&self, sources: &[Source]) -> bool {
         let n = self.order.len();
         let reads_from = |reader: usize, writer: usize| {
             sources.iter().any(|source| source.reader == reader && source.writer == Some(writer))
         };
-        // Direct sight, then its closure.
+        // Compute direct visibility, then its transitive closure.
         let mut sees = vec![vec![false; n]; n];
         for (reader, row) in sees.iter_mut().enumerate() {
             for (writer, seen) in row.iter_mut().enumerate() {

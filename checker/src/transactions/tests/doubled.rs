@@ -1,9 +1,9 @@
-//! An element that a list holds twice.
+//! Tests the detection of duplicate elements in list reads.
 
 use super::histories::history;
 use crate::transactions::{Levels, Options, Violation};
 
-/// The first violation after appends of 1, 2 and 3 by a transaction each, and these reads.
+/// Returns the first violation in a history that appends 1, 2 and 3 and then performs `reads`.
 fn violation(reads: &[&str]) -> Option<Violation> {
     let mut lines = vec!["0 1-2 ok: a x 1".to_owned(), "0 3-4 ok: a x 2".to_owned()];
     lines.push("0 5-6 ok: a x 3; a y 1".to_owned());
@@ -35,7 +35,6 @@ fn an_element_that_stands_twice_has_a_name_wherever_it_stands() {
     assert_eq!(violation(&["1,2,3", "1,2,3"]), None);
 }
 
-/// In a long list, both places are shown.
 #[test]
 fn both_places_of_a_long_list_are_shown() {
     let appends: Vec<String> =
@@ -50,7 +49,7 @@ fn both_places_of_a_long_list_are_shown() {
     );
 }
 
-/// The append failed, took effect all the same, and was done once more.
+/// The append is reported as failed, takes effect anyway, and is retried.
 #[test]
 fn an_element_that_was_appended_again_after_a_failure_is_not_doubled() {
     let lines = ["0 1-2 fail: a x 1", "0 3-4 ok: a x 1", "1 5-6 ok: r x 1,1"];

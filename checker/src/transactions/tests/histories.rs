@@ -1,9 +1,9 @@
-//! Histories of transactions in one line each, as a person writes them down.
+//! A compact notation for test histories, with one transaction per line.
 
 use crate::transactions::data::{Builder, Ended, Outcome, Seen, Transactions};
 
-/// One part: `a x 1` appends, `w x 1` writes, `r x 1` reads a value, `r x 1,2` a list, `r x` nothing,
-/// `r x ,1` a list of one element.
+/// Parses and adds one micro-operation: `a x 1` appends, `w x 1` writes, `r x 1` reads a value,
+/// `r x` reads null, and `r x 1,2` and `r x ,1` read lists.
 pub(super) fn add(builder: &mut Builder, part: &str) {
     let words: Vec<&str> = part.split_whitespace().collect();
     let key = builder.key(words[1]);
@@ -33,7 +33,7 @@ pub(super) fn add(builder: &mut Builder, part: &str) {
     }
 }
 
-/// A history of lines `process begin-end outcome: part; part`.
+/// Parses lines of the form `process begin-end outcome: op; op`.
 pub(super) fn history(lines: &[&str]) -> Transactions {
     let mut builder = Builder::new(0);
     builder.begins_empty();

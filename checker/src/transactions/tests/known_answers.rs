@@ -1,4 +1,4 @@
-//! Histories whose levels are known: each shows one anomaly, or none.
+//! Tests histories with known isolation levels, each of which has at most one anomaly.
 
 use super::simulated::simulate::{Size, Store, Work, simulate};
 use serde::Deserialize;
@@ -59,7 +59,7 @@ fn every_known_answer_is_found() {
     }
 }
 
-/// Behind a thousand transactions without a fault, each anomaly breaks the same levels.
+/// Each anomaly violates the same levels when it follows a thousand correct transactions.
 #[test]
 fn every_anomaly_is_found_in_a_long_history() {
     let size = Size { transactions: 1_000, clients: 20, keys: 10, writes_per_key: 64 };
@@ -83,7 +83,7 @@ fn every_anomaly_is_found_in_a_long_history() {
     }
 }
 
-/// Some stores answer `[]` and some null; both ways to read a file take it for the same.
+/// Stores return either `[]` or null for an empty list. Both parsers treat the two alike.
 #[test]
 fn a_list_to_which_nobody_appended_is_empty() {
     for seen in ["[]", "null"] {

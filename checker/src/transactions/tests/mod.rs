@@ -1,4 +1,4 @@
-//! Isolation levels against their definitions, known answers, and stores that keep one level.
+//! Tests isolation level checking against brute force, known answers and simulated stores.
 
 mod brute_force;
 mod cases;

@@ -1,4 +1,5 @@
-//! Plain reads, writes and compare-and-sets at every level, against all orders of them.
+//! Checks histories of non-transactional reads, writes and compare-and-sets at every isolation
+//! level, and compares the results with brute force.
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -19,18 +20,19 @@ enum Does {
     Swap(Option<u64>, u64),
 }
 
-/// An operation as the brute force takes it.
+/// A non-transactional operation for the brute-force oracle.
 #[derive(Debug, Clone, Copy)]
 struct One {
     process: u64,
     begin: u64,
-    /// Missing if its outcome is unknown.
+    /// Completion time, or `None` if the outcome is unknown.
     end: Option<u64>,
     key: usize,
     does: Does,
 }
 
-/// Whether the operations can have happened one after the other, in an order that keeps this one.
+/// Returns whether the operations outside the bit set `done` have a legal serial order that starts
+/// from the values in `held` and respects `order`.
 fn explained(all: &[One], done: u32, held: [Option<u64>; 2], order: Order) -> bool {
     let is_done = |place: usize| done >> place & 1 == 1;
     let is_before = |first: &One, second: &One| {
@@ -68,8 +70,8 @@ fn text_of(value: Option<u64>) -> String {
     value.map_or("null".to_owned(), |value| value.to_string())
 }
 
-/// Clients of a store that may answer with old values: the lines, and what happened. No two lines
-/// have the same time.
+/// Simulates a store that may return stale values. Returns the history text, in which all
+/// timestamps are distinct, and the same operations for the oracle.
 fn random(seed: u64) -> (String, Vec<One>) {
     let mut chance = ChaCha8Rng::seed_from_u64(seed);
     let (mut lines, mut all) = (Vec::new(), Vec::new());
@@ -108,10 +110,11 @@ fn random(seed: u64) -> (String, Vec<One>) {
         if let Some(does) = did.filter(|does| kind != "info" || !matches!(does, Does::Read(_))) {
             all.push(One { process, begin, end: end_of, key, does });
         } else if kind == "info" {
-            // It is as if nothing had happened, but the session ends.
+            // An indeterminate read has no effect but ends the session, like a write that is never
+            // read.
             all.push(One { process, begin, end: None, key, does: Does::Write(99) });
         }
-        // Nobody goes on under a name whose answer is missing.
+        // After an indeterminate outcome, the client continues with a new process id.
         names[client] += if kind == "info" { 3 } else { 0 };
         if matches!(does, Does::Write(_) | Does::Swap(..)) && kind != "fail" {
             versions[key].push(Some(number));
@@ -171,7 +174,7 @@ fn plain_operations_are_judged_as_all_their_orders_say() {
     assert!(n_invalid > 500, "{n_invalid} levels were broken");
 }
 
-/// Operations one after the other: process, function, key, value, what was returned.
+/// Builds a history of non-overlapping operations from (process, function, key, argument, result).
 fn story(operations: &[(u64, &str, &str, &str, &str)]) -> String {
     let lines = (0_u64..).zip(operations).map(|(place, (process, f, key, value, seen))| {
         let line = |time: u64, kind: &str, value: &str| {
@@ -188,7 +191,7 @@ fn at(operations: &[(u64, &str, &str, &str, &str)], level: &str) -> Judgement {
     judged(&story(operations), level.parse().expect("a level"))
 }
 
-/// Each client sees one key in order, and both keys together in none.
+/// Each key alone has a sequential order, but no single order explains both keys.
 #[test]
 fn each_key_alone_may_be_sequential_while_all_together_are_not() {
     let write = |process, key| (process, "write", key, "1", "1");
@@ -239,7 +242,7 @@ fn appends_are_those_of_lists() {
     assert_eq!(at(&lists("[2]"), "session-ser").verdict, Invalid);
 }
 
-/// The text that a key holds does not tell how it was put together.
+/// A string value does not reveal which appends produced it.
 #[test]
 fn appended_text_is_judged_only_if_it_is_linearizable() {
     let texts = |seen: &'static str| {
@@ -255,7 +258,7 @@ fn appended_text_is_judged_only_if_it_is_linearizable() {
     }
 }
 
-/// Two writes of 1 hide which one was read; a linearizable history has every level all the same.
+/// Two writes of 1 make the read ambiguous, but a linearizable history satisfies every level.
 #[test]
 fn values_that_return_do_not_hide_a_level_that_holds() {
     let write = |value| (0, "write", "x", value, value);
@@ -265,7 +268,7 @@ fn values_that_return_do_not_hide_a_level_that_holds() {
     }
 }
 
-/// A queue has a model, and no isolation level.
+/// Objects such as queues have a sequential model but no isolation levels.
 #[test]
 fn what_has_no_level_is_unknown_by_name() {
     for (f, value, seen, name) in [

@@ -1,4 +1,4 @@
-//! Small random histories against the definitions.
+//! Compares the isolation checker with the level definitions on small random histories.
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -14,7 +14,7 @@ use crate::transactions::open::holds_by_definition;
 use crate::transactions::witness::{Proof, proof, witness};
 use crate::transactions::{Levels, Options, replay};
 
-/// A store that reads and writes at random moments, and sometimes an old version.
+/// Simulates a store that sometimes serves stale versions. Returns the history and its text.
 fn random(seed: u64) -> (Transactions, Vec<String>) {
     let mut chance = ChaCha8Rng::seed_from_u64(seed);
     let is_list = chance.random_bool(0.5);
@@ -92,7 +92,7 @@ fn random(seed: u64) -> (Transactions, Vec<String>) {
     (builder.finish().expect("a history"), text)
 }
 
-/// How many histories each test tries.
+/// Returns the number of histories per test, which `SQUALL_TRANSACTION_TRIES` overrides.
 fn tries() -> u64 {
     std::env::var("SQUALL_TRANSACTION_TRIES").ok().and_then(|text| text.parse().ok()).unwrap_or(400)
 }

@@ -1,4 +1,5 @@
-//! Sessions: an unknown outcome ends one, and what a client does at once has no order.
+//! Tests session order: an indeterminate outcome ends a session, and concurrent transactions of one
+//! client are unordered.
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -33,11 +34,12 @@ fn what_a_client_does_at_once_has_no_order() {
     let lines = |begin: u64| history(&["1 1-5 ok: w x 1", &format!("1 {begin}-9 ok: r x")]);
     assert!(holds(&lines(4), "session-ser"));
     assert!(!holds(&lines(6), "session-ser"));
-    // It asks again when it has its answer, even if the clock stands still.
+    // An invocation at the very time of the previous completion still follows it.
     assert!(!holds(&lines(5), "session-ser"));
 }
 
-/// Whether one client did the first before the second, counted anew.
+/// Returns whether `first` precedes `second` in session order, computed independently of the
+/// checker.
 fn is_before(all: &Transactions, first: usize, second: usize) -> bool {
     let [one, other] = [first, second].map(|place| &all.transactions[place]);
     let lost = |place: usize| {
@@ -50,7 +52,8 @@ fn is_before(all: &Transactions, first: usize, second: usize) -> bool {
         && !(first..second).any(lost)
 }
 
-/// Clients that do several transactions at once, and go on after unknown outcomes.
+/// Generates a history whose clients overlap their transactions and continue after indeterminate
+/// outcomes.
 fn random(seed: u64) -> (Transactions, String) {
     let mut chance = ChaCha8Rng::seed_from_u64(seed);
     let mut builder = Builder::new(0);
@@ -107,7 +110,7 @@ fn sessions_are_what_their_definition_says() {
                 proved.as_ref().is_ok_and(|&(level, holds)| levels.holds(level) == Some(holds));
             assert!(is_known, "seed {seed}: {proof:?}, {proved:?}\n{text}");
         }
-        // The definition takes the sessions as they are numbered.
+        // The brute-force definition trusts the session numbers, so verify them separately.
         for second in 0..all.len() {
             for first in 0..second {
                 let [one, other] = [first, second].map(|place| &all.transactions[place]);

@@ -1,4 +1,5 @@
-//! Stores that keep one level are never refuted there, and one wrong read among thousands is found.
+//! Tests large simulated histories: there are no false positives at the level that a store
+//! provides, and a single bad read is found.
 
 #[path = "../../../benches/transactions/simulate.rs"]
 pub(super) mod simulate;
@@ -29,10 +30,10 @@ fn a_store_keeps_its_level() {
     }
 }
 
-/// Values that return take longer.
+/// Smaller size for histories with repeated values, which take longer to check.
 const SHORT: Size = Size { transactions: 300, ..SIZE };
 
-/// The same history with `n_values` different values, each of which is written again and again.
+/// Reduces every value modulo `n_values`, so that values repeat.
 fn with_few_values(lines: &str, n_values: u32) -> String {
     let mut few = String::with_capacity(lines.len());
     let mut rest = lines;
@@ -49,7 +50,7 @@ fn with_few_values(lines: &str, n_values: u32) -> String {
     few + rest
 }
 
-/// What proves a level can be replayed.
+/// Asserts that every proof in `levels` replays against the history.
 fn assert_proved(levels: &Levels, lines: &str) {
     let all = scan(lines.as_bytes(), true).expect("bytes").expect("a shape").expect("a history");
     for proof in levels.proofs() {
@@ -74,7 +75,7 @@ fn a_store_keeps_its_level_with_values_that_return() {
     }
 }
 
-/// A register is written while the others are busy, and then shows the value before.
+/// Adds a register that is written twice in mid-history and then returns its first value.
 #[test]
 #[ignore = "a very large input"]
 fn one_old_value_is_found_among_values_that_return() {
@@ -116,7 +117,7 @@ fn snapshots_show_write_skew_sooner_or_later() {
     assert!((0..8).filter(|&seed| is_skewed(seed)).count() >= 6);
 }
 
-/// One read in the middle of the history lacks the first of three elements or more.
+/// Removes the first element from one mid-history read of at least three elements.
 #[test]
 fn one_lost_element_is_found() {
     for seed in 0..8 {
@@ -130,7 +131,7 @@ fn one_lost_element_is_found() {
     }
 }
 
-/// Where the first element of a long list stands, with its comma.
+/// Returns the byte range of the first element and its comma in a read of three or more elements.
 fn first_element(lines: &str) -> Option<(usize, usize)> {
     lines.match_indices("\"r\",").find_map(|(at, _)| {
         let end = at + lines[at..].find(']')?;

@@ -1,4 +1,4 @@
-//! A caller that wants no more answers gets none that is wrong.
+//! Tests that cancelling an isolation check never yields a wrong result.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -6,7 +6,8 @@ use super::simulated::simulate::{Size, Store, Work, simulate};
 use crate::transactions::data::Transactions;
 use crate::transactions::{Level, Levels, Options, scan};
 
-/// What is known of each level after so many questions whether to go on, and whether there were more.
+/// Runs a check that is cancelled after `n_polls` polls of the stop callback. Returns the result
+/// for each level, and whether the cancellation took effect.
 fn stopped_after(all: &Transactions, n_questions: usize) -> (Vec<Option<bool>>, bool) {
     let asked = AtomicUsize::new(0);
     let stop = || asked.fetch_add(1, Ordering::Relaxed) >= n_questions;
@@ -15,7 +16,8 @@ fn stopped_after(all: &Transactions, n_questions: usize) -> (Vec<Option<bool>>, 
     (answers, asked.into_inner() > n_questions)
 }
 
-/// Returns how many answers were unknown only because of the question.
+/// Asserts that cancelled checks give either the full result or none. Returns the number of results
+/// lost to cancellation.
 pub(in crate::transactions) fn compare(all: &Transactions, text: &str) -> usize {
     let (right, _) = stopped_after(all, usize::MAX);
     let mut n_unknown = 0;

@@ -1,8 +1,8 @@
-//! The revision that brought a violation, although it comes only in some runs.
+//! Finds the revision that introduced a violation, even if it reproduces only in some runs.
 //!
-//! A run with the violation proves that its revision is bad. A run without it is only evidence that
-//! the revision is good. [`Search`] weighs both and says which revision to run next; it is pure.
-//! [`Tree`] checks revisions out and builds them, in a worktree of its own.
+//! A run with the violation proves that its revision is bad, but a clean run is only evidence that
+//! it is good. [`BayesianBisection`] weighs both and picks the next revision, without any I/O.
+//! [`BuildWorktree`] checks out and builds revisions in a separate git worktree.
 
 mod play;
 mod search;

@@ -1,4 +1,4 @@
-//! Searches with real builds and runs.
+//! Drives a bisection: builds the revisions that the search picks and runs the plan on them.
 
 use std::path::PathBuf;
 
@@ -11,46 +11,48 @@ use crate::options::program;
 use crate::plan::Plan;
 use crate::report::stdout;
 
-/// Hits of the bad revision before the search begins: by then its rate is roughly known.
+/// Reproductions required on the bad revision before the search starts, to estimate the failure
+/// rate.
 const HITS_FIRST: u32 = 2;
 
-/// Most runs for these hits. A rate below 5 % would take days.
+/// Maximum number of runs for the initial reproductions. Bisecting a rate below 5 % would take
+/// days.
 const RUNS_FIRST: u32 = 40;
 
-/// Runs in a row that prove nothing, after which a revision counts as one that cannot be tested.
+/// Number of consecutive inconclusive runs after which a revision is skipped.
 const NOTHING_MAX: u32 = 3;
 
-/// What is looked for, and where.
+/// The violation, revision range and build command of a bisection.
 pub(crate) struct Options {
     pub(crate) plan: Plan,
-    /// The group of failures that it belongs to.
+    /// Name of the failure group that counts as a reproduction.
     pub(crate) wanted: String,
     pub(crate) repository: PathBuf,
     pub(crate) good: String,
     pub(crate) bad: String,
-    /// A command for the shell.
+    /// The shell command that builds a revision.
     pub(crate) build: String,
-    /// Where the build leaves the program, below the worktree.
+    /// Path of the built binary, relative to the worktree.
     pub(crate) program: Option<PathBuf>,
-    /// A folder for the worktree and the runs.
+    /// Directory for the worktree and the runs.
     pub(crate) to: PathBuf,
 }
 
-/// What was found.
+/// The result of a bisection.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Bisected {
-    /// The violation came first with one of these, as certain as this.
+    /// One of the revisions in `first` introduced the violation, with probability `certainty`.
     Found { first: Vec<Revision>, certainty: f64, runs: u32, skipped: Vec<(Revision, String)> },
-    /// The bad revision did not show it in so many runs, or cannot be tested.
+    /// The bad revision could not be tested or reproduced too rarely, for the given reason.
     NotBad(String),
-    /// A person ended it.
+    /// The user interrupted the bisection.
     Interrupted,
 }
 
-/// Searches for the revision that brought a violation.
+/// Searches for the revision that introduced a violation.
 ///
 /// # Errors
-/// If a revision is unknown, git refuses, or runs cannot be started.
+/// If a revision is unknown, git fails, or runs cannot be started.
 pub(crate) fn play(options: &Options) -> Result<Bisected> {
     let revisions = revisions(&options.repository, &options.good, &options.bad)?;
     stdout::note(&format!("bisecting {} revisions", revisions.len()));
@@ -78,12 +80,12 @@ struct Player<'a> {
     trials: Trials,
     tree: Tree,
     search: Search,
-    /// The revision that is built.
+    /// Index of the revision that is currently built.
     at_hand: Option<usize>,
     skipped: Vec<(Revision, String)>,
 }
 
-/// What came of one revision.
+/// The result of testing one revision once.
 enum Step {
     Ran(Seen),
     Skipped,
@@ -132,7 +134,7 @@ impl Player<'_> {
         }
     }
 
-    /// Builds a revision if need be, and runs it until a run proves something.
+    /// Builds a revision if necessary, and runs it until a run is conclusive.
     fn step(&mut self, place: usize) -> Result<Step> {
         let revision = self.revisions[place].clone();
         let name = revision.name();
@@ -178,7 +180,7 @@ impl Player<'_> {
 }
 
 impl Revision {
-    /// `1a2b3c4d5e (fuzz: the canary is found)`.
+    /// Returns the short hash and the subject, as in `1a2b3c4d5e (fix the parser)`.
     pub(crate) fn name(&self) -> String {
         let short = self.hash.get(..10).unwrap_or(&self.hash);
         format!("{short} ({})", self.subject)

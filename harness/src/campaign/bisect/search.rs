@@ -1,48 +1,51 @@
-//! A binary search whose answers are certain on one side only. Pure.
+//! Bayesian binary search with one-sided noise: a bad revision may pass, but a good one never
+//! fails.
 //!
-//! Each revision has a probability that it is the first bad one. How often a bad revision fails is
-//! unknown as well: it is averaged over all rates that fit to the runs, so the certainty at the end
-//! is not that of a guessed rate. The next revision is the one from which the most is to be learned
-//! (in bits), where a revision that is built already is preferred to one that is not.
+//! Each revision has a posterior probability of being the first bad one. The failure rate is
+//! unknown too, so it is integrated out under a uniform prior rather than guessed. The next
+//! revision is the one with the highest expected information gain, with a bonus for the one that is
+//! already built.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-/// The search ends at this probability. It is a little more than is promised, 0.99, as violations
-/// are rarer than all rates alike.
+/// Posterior probability at which the search stops. It exceeds the documented 0.99 because real
+/// failure rates are lower than the uniform prior assumes.
 pub(super) const CERTAINTY: f64 = 0.995;
 
-/// What a run of the revision at hand is worth, beside one for which another must be built.
+/// Weight of the information gain of the revision that is already built.
 const AT_HAND: f64 = 3.0;
 
-/// Revisions from the first after the good one, at place 0, to the bad one.
+/// State of a bisection. Index 0 is the first revision after the good one, and the last index is
+/// the bad one.
 #[derive(Debug, Clone)]
 pub(super) struct Search {
-    /// Runs without the violation, for each revision.
+    /// Number of runs without the violation, per revision.
     clean: Vec<u32>,
     hits: u32,
-    /// The first revision that is known to be bad.
+    /// Index of the earliest revision known to be bad.
     bad: usize,
-    /// Revisions that cannot be run.
+    /// Revisions that cannot be tested.
     skipped: BTreeSet<usize>,
 }
 
-/// What to do next.
+/// The next action of a bisection.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Next {
-    /// Run this revision.
+    /// Run the revision with this index.
     Run(usize),
-    /// The first bad revision is one of these, between which no run can decide.
+    /// The first bad revision is in this range, with this probability. No run can narrow it
+    /// further.
     Found(RangeInclusive<usize>, f64),
 }
 
 impl Search {
-    /// A search in so many revisions, of which the last is bad.
+    /// Starts a search over `n_revisions` revisions, of which the last is bad.
     pub(super) fn new(revisions: usize) -> Search {
         Search { clean: vec![0; revisions], hits: 0, bad: revisions - 1, skipped: BTreeSet::new() }
     }
 
-    /// Learns from a run.
+    /// Records whether a run of `revision` reproduced the violation.
     pub(super) fn take(&mut self, revision: usize, is_hit: bool) {
         if is_hit {
             self.hits += 1;
@@ -52,15 +55,16 @@ impl Search {
         }
     }
 
-    /// Leaves a revision out that cannot be run.
+    /// Excludes a revision that cannot be tested.
     pub(super) fn skip(&mut self, revision: usize) {
         self.skipped.insert(revision);
     }
 
-    /// What to do next, while this revision is built.
+    /// Returns the next revision to run, or the result. `built` is the revision that is currently
+    /// built.
     pub(super) fn next(&self, at_hand: Option<usize>) -> Next {
         let first_bad = self.first_bad();
-        // Between two revisions that can be run, those that cannot are as likely as the later one.
+        // Skipped revisions cannot be told apart from the next testable one, so group them with it.
         let (mut from, mut groups) = (0, Vec::new());
         for place in (0..=self.bad).filter(|place| !self.skipped.contains(place)) {
             groups.push((from..=place, first_bad[from..=place].iter().sum::<f64>()));
@@ -85,12 +89,14 @@ impl Search {
         Next::Run(best.1)
     }
 
-    /// For each revision, the probability that it is the first bad one.
+    /// Returns each revision's probability of being the first bad one.
     fn first_bad(&self) -> Vec<f64> {
-        // Clean runs of bad revisions, if this is the first.
+        // Number of clean runs on bad revisions, assuming that the current candidate is the first
+        // bad one.
         let mut clean: u32 = self.clean.iter().sum();
         let ln_factorials = ln_factorials(self.hits + clean + 1);
-        // The Beta function: the chance of these hits and clean runs, over all rates alike.
+        // The Beta function: the likelihood of the hits and clean runs under a uniform prior on the
+        // rate.
         let ln_chance = |clean: u32| {
             let ln_factorial = |number: u32| ln_factorials[number as usize];
             ln_factorial(self.hits) + ln_factorial(clean) - ln_factorial(self.hits + clean + 1)
@@ -106,14 +112,14 @@ impl Search {
         weights.into_iter().map(|weight| weight / sum).collect()
     }
 
-    /// How often a bad revision fails, by the revisions that are surely bad.
+    /// Estimates the failure rate from the revisions that are known to be bad.
     fn rate(&self) -> f64 {
         let clean: u32 = self.clean[self.bad..].iter().sum();
         (f64::from(self.hits) + 0.5) / (f64::from(self.hits + clean) + 1.0)
     }
 }
 
-/// The logarithms of the factorials of all numbers up to this one.
+/// Returns ln(n!) for each n from 0 to `max`.
 fn ln_factorials(most: u32) -> Vec<f64> {
     let mut sum = 0.0;
     let next = |number: u32| {
@@ -123,7 +129,7 @@ fn ln_factorials(most: u32) -> Vec<f64> {
     (0..=most).map(next).collect()
 }
 
-/// The entropy of an event of this probability.
+/// Returns the binary entropy of `probability`, in bits.
 fn bits(chance: f64) -> f64 {
     let part = |chance: f64| if chance > 0.0 { -chance * chance.log2() } else { 0.0 };
     part(chance) + part(1.0 - chance)
@@ -136,7 +142,7 @@ mod tests {
 
     use super::*;
 
-    /// Searches for one bad revision; how many runs it took, how many builds, and what it found.
+    /// Simulates a bisection and returns the number of runs, the number of builds and the result.
     fn search(
         rng: &mut ChaCha8Rng,
         (revisions, first_bad): (usize, usize),

@@ -1,5 +1,5 @@
-//! Revisions of a store, checked out and built in a worktree of their own: the user's checkout is
-//! only read.
+//! Checks out and builds revisions in a separate git worktree, leaving the user's checkout
+//! untouched.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -16,41 +16,41 @@ use crate::supervise::{Signals, spawn_unblocked};
 use crate::systems::SystemPlan;
 use crate::systems::program::Program;
 
-/// Where builds usually leave the program of a system.
+/// Paths that are searched for the built binary if `--program` is not given.
 const USUAL: [&str; 3] = ["bin/etcd", "target/release/squall", "target/debug/squall"];
 
-/// One revision.
+/// A commit's hash and subject line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Revision {
     pub(crate) hash: String,
     pub(crate) subject: String,
 }
 
-/// What became of a build.
+/// The result of building a revision.
 pub(crate) enum Built {
-    /// The program, ready to be tested.
+    /// The build produced this binary.
     Program(Program),
     /// The revision cannot be tested, for this reason.
     Not(String),
-    /// A person ended it.
+    /// The user interrupted the build.
     Interrupted,
 }
 
-/// A worktree. It goes when this value does.
+/// A temporary git worktree for builds, removed on drop.
 pub(crate) struct Tree {
     repository: PathBuf,
     root: PathBuf,
-    /// What the builds say.
+    /// File that receives the output of the builds.
     log: PathBuf,
     build: String,
     program: Option<PathBuf>,
 }
 
 impl Tree {
-    /// Makes a worktree in `folder`, at the revision `bad`.
+    /// Creates an empty, detached worktree in `dir`.
     ///
     /// # Errors
-    /// If git refuses.
+    /// If git fails.
     pub(crate) fn create(
         repository: &Path,
         folder: &Path,
@@ -68,17 +68,17 @@ impl Tree {
             build: build.to_owned(),
             program: program.map(Path::to_owned),
         };
-        // One that a killed bisection left.
+        // Remove a worktree that a killed bisection left behind.
         tree.remove();
         let root = tree.root.as_os_str();
         git(repository, ["worktree", "add", "--detach", "--no-checkout"].map(OsStr::new), [root])?;
         Ok(tree)
     }
 
-    /// Checks a revision out and builds it.
+    /// Checks out `revision` and builds it.
     ///
     /// # Errors
-    /// If git refuses, or the build cannot be started.
+    /// If git fails or the build cannot be started.
     pub(crate) fn build(
         &self,
         revision: &Revision,
@@ -99,7 +99,7 @@ impl Tree {
         let mut build = spawn_unblocked(&mut build).context("cannot start the build command")?;
         let group = Pid::from_raw(build.id().cast_signed());
         let ended = signals.wait_for(&mut build, |_| {
-            // It may have ended this moment.
+            // The build may have just exited.
             let _ = killpg(group, Signal::SIGTERM);
         })?;
         if ended.interrupted {
@@ -130,7 +130,7 @@ impl Tree {
     }
 
     fn remove(&self) {
-        // Best effort: `git worktree prune` forgets a folder that is gone.
+        // Best effort: `git worktree prune` cleans up if the directory is already gone.
         let root = self.root.as_os_str();
         let _ = git(&self.repository, ["worktree", "remove", "--force"].map(OsStr::new), [root]);
         let _ = fs::remove_dir_all(&self.root);
@@ -144,10 +144,10 @@ impl Drop for Tree {
     }
 }
 
-/// The revisions after `good` up to `bad`, the oldest first. A merge counts as one revision.
+/// Lists the revisions after `good` up to `bad`, oldest first. Only first parents are followed.
 ///
 /// # Errors
-/// A usage error, if one is unknown or `bad` does not come after `good`.
+/// A usage error if a revision is unknown or `bad` does not come after `good`.
 pub(crate) fn revisions(repository: &Path, good: &str, bad: &str) -> Result<Vec<Revision>> {
     for (flag, name) in [("--good", good), ("--bad", bad)] {
         let commit = format!("{name}^{{commit}}");
@@ -173,7 +173,7 @@ pub(crate) fn revisions(repository: &Path, good: &str, bad: &str) -> Result<Vec<
     Ok(all)
 }
 
-/// Runs git in a folder, without the hooks of the repository.
+/// Runs git in `dir` with hooks disabled and returns its standard output.
 fn git<'a, const N: usize, const M: usize>(
     folder: &Path,
     words: [&'a OsStr; N],
@@ -196,8 +196,8 @@ mod tests {
     use super::*;
     use crate::systems::raft;
 
-    /// A repository with a program that says its version, which does not build in the second of
-    /// three revisions.
+    /// Creates a repository of three revisions of a program that prints its version. The second
+    /// revision does not build.
     fn repository(home: &Path) {
         let run = |words: &str| {
             let words: Vec<&OsStr> = words.split(' ').map(OsStr::new).collect();

@@ -1,4 +1,4 @@
-//! Each measured figure with its prediction, and a mark where they part.
+//! Pairs each measured metric with its theoretical prediction and flags significant deviations.
 
 use serde::Serialize;
 use squall_checker::sorting::LightSort as _;
@@ -9,41 +9,41 @@ use super::theory::{missed_at_most, served, stale_after, typical_ms};
 use crate::seed::generator;
 use crate::statistics::wilson;
 
-/// Latencies may differ by this factor: delays are drawn as if they were independent, and clients
-/// share the processors with the nodes.
+/// Factor by which a latency may differ from its prediction. The model treats delays as
+/// independent, and clients share CPUs with the nodes.
 const LATENCY_FACTOR: f64 = 3.0;
 
-/// What was measured may exceed a predicted availability by this much: faults begin and end between
-/// two looks.
+/// Margin by which measured availability may exceed its prediction, because faults start and end
+/// between samples.
 const SERVED_LEEWAY: f64 = 0.05;
 
-/// How a prediction is meant.
+/// Whether a prediction is an upper bound or an estimate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Relation {
-    /// It is a bound.
+    /// The prediction is an upper bound.
     AtMost,
-    /// It is an estimate.
+    /// The prediction is an estimate.
     About,
 }
 
-/// One figure.
+/// A measured metric and its predicted value.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Beside {
     pub(crate) what: &'static str,
     pub(crate) relation: Relation,
     pub(crate) predicted: f64,
     pub(crate) measured: f64,
-    /// Whether chance does not explain the difference.
+    /// Whether the difference is too large to be random.
     pub(crate) parts: bool,
 }
 
-/// Stale reads so long after a write, as measured and as predicted.
+/// The measured and predicted share of stale reads at one delay after a write.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub(crate) struct AfterWrite {
     pub(crate) from_ms: f64,
     pub(crate) measured: f64,
-    /// At 95 %.
+    /// The 95 % confidence interval of `measured`.
     pub(crate) interval: (f64, f64),
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) predicted: Option<f64>,
@@ -51,14 +51,14 @@ pub(crate) struct AfterWrite {
     pub(crate) reads: u64,
 }
 
-/// The measured writes of all runs of a cell, and the delays of its messages.
+/// Returns the write timings and message delays from all runs of `cell`.
 fn delays(cell: &Cell) -> (Vec<Write>, Vec<f64>) {
     let insides = || cell.runs.iter().map(|run| &run.inside);
     let writes = insides().flat_map(|inside| inside.writes.iter().cloned()).collect();
     (writes, insides().flat_map(|inside| &inside.messages_ms).copied().collect())
 }
 
-/// The share of stale reads by the time since the last write (*t-visibility*).
+/// Returns the share of stale reads by the time since the last write (*t-visibility*).
 pub(crate) fn after_write(cell: &Cell) -> Vec<AfterWrite> {
     let mut ranges: Vec<(f64, u64, u64)> = Vec::new();
     for range in cell.runs.iter().flat_map(|run| &run.staleness.visibility) {
@@ -76,7 +76,7 @@ pub(crate) fn after_write(cell: &Cell) -> Vec<AfterWrite> {
         from_ms,
         measured: stale as f64 / reads as f64,
         interval: interval(stale, reads),
-        // Ranges double, more or less: the middle of one is half its begin further.
+        // Bucket bounds roughly double, so a bucket's midpoint is about 1.5 times its lower bound.
         predicted: stale_after(
             cell.theory.waits,
             from_ms * 1.5,
@@ -91,11 +91,11 @@ pub(crate) fn after_write(cell: &Cell) -> Vec<AfterWrite> {
 fn interval(hits: u64, all: u64) -> (f64, f64) {
     let number = |count: u64| u32::try_from(count).unwrap_or(u32::MAX);
     let (from, to) = wilson(number(hits), number(all));
-    // Rounding may leave a trace of what never happened.
+    // Rounding can make the lower bound slightly positive even with no hits.
     (if hits == 0 { 0.0 } else { from }, to)
 }
 
-/// All figures of a cell that have a prediction.
+/// Compares every metric of `cell` that has a prediction.
 pub(crate) fn beside(cell: &Cell) -> Vec<Beside> {
     let mut all = Vec::new();
     let (broken, runs) = cell.violations();
@@ -123,7 +123,8 @@ fn stale(cell: &Cell) -> Vec<Beside> {
     }
     let mut all = Vec::new();
     if let Some(bound) = cell.theory.stale_at_most.filter(|_| cell.theory.fresh.is_some()) {
-        // Where quorums of writers do not meet, versions may repeat, and reads miss even more.
+        // If the writers' quorums do not intersect, versions can repeat and the bound does not
+        // hold.
         let bound = if bound == 0.0 && cell.theory.fresh == Some(false) { 1.0 } else { bound };
         let whats = ["stale reads, bound", "reads that missed two writes, bound"];
         for (k, what) in (1..).zip(whats) {
@@ -147,7 +148,8 @@ fn stale(cell: &Cell) -> Vec<Beside> {
         let predicted = predicted / counted as f64;
         all.push(Beside {
             what: "stale reads, by measured delays",
-            // Later writes and repairs are left out, and bring replicas up to date as well.
+            // An upper bound, because the model ignores later writes and repairs, which also update
+            // replicas.
             relation: Relation::AtMost,
             predicted,
             measured: stale / counted as f64,
@@ -157,7 +159,7 @@ fn stale(cell: &Cell) -> Vec<Beside> {
     all
 }
 
-/// Whether all replicas were reached all the time, as estimates from delays assume.
+/// Returns whether all replicas were always reachable, as the delay-based predictions assume.
 fn is_whole(cell: &Cell) -> bool {
     cell.runs.iter().all(|run| run.uptime.is_none_or(|uptime| uptime.replica > 0.999))
 }
@@ -233,7 +235,7 @@ mod tests {
         run.staleness.missed = vec![400];
         assert_eq!(marks(&weak), [""; 0], "{:?}", beside(&weak));
         run_of(&mut weak).inside.messages_ms = vec![100.0];
-        // By then every replica holds the write.
+        // With such slow messages, every replica has the write before a read arrives.
         assert_eq!(
             marks(&weak),
             ["stale reads, by measured delays", "read p50, ms", "write p50, ms"]

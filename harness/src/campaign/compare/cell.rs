@@ -1,4 +1,4 @@
-//! What all runs of one setting under one storm came to.
+//! Aggregates the runs of one setting under one fault profile: one cell of the comparison table.
 
 use serde::Serialize;
 
@@ -6,7 +6,7 @@ use super::measured::{Measured, Proof};
 use super::theory::Prediction;
 use crate::statistics::wilson;
 
-/// The least, the middle and the most of one figure over all runs.
+/// The minimum, median and maximum of one metric over several runs.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub(crate) struct Span {
     pub(crate) least: f64,
@@ -17,15 +17,15 @@ pub(crate) struct Span {
 }
 
 impl Span {
-    /// `None` without a figure.
+    /// Summarises `values`, or returns `None` if there are none.
     pub(crate) fn of(mut figures: Vec<f64>) -> Option<Span> {
         figures.sort_by(f64::total_cmp);
         let (least, most) = (*figures.first()?, *figures.last()?);
         Some(Span { least, median: figures[figures.len() / 2], most, runs: figures.len() })
     }
 
-    /// Whether these runs show that one figure is smaller than the other: all of them are, and there
-    /// are enough that chance does so less than once in twenty times.
+    /// Returns whether this metric is significantly lower than `other`: the ranges are disjoint,
+    /// and with this many runs that has a probability below 5 % by chance.
     pub(crate) fn is_below(&self, other: &Span) -> bool {
         let (own, all) = (self.runs as u32, (self.runs + other.runs) as u32);
         let orders: f64 = (0..own).map(|i| f64::from(all - i) / f64::from(i + 1)).product();
@@ -33,23 +33,23 @@ impl Span {
     }
 }
 
-/// One setting under one storm.
+/// All runs of one setting under one fault profile.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Cell {
     pub(crate) setting: String,
     pub(crate) faults: String,
     pub(crate) theory: Prediction,
     pub(crate) runs: Vec<Measured>,
-    /// A run that broke a promise, if one did: its folder.
+    /// The directory of a run with a violation, if there was one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) example: Option<String>,
-    /// Why a run proved nothing, if one did.
+    /// The reason for the first inconclusive run, if there was one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) trouble: Option<String>,
 }
 
 impl Cell {
-    /// Runs that broke a promise, and all that proved something.
+    /// Returns the number of runs with a violation and the number of conclusive runs.
     pub(crate) fn violations(&self) -> (u32, u32) {
         let count = |wanted: Option<bool>| {
             u32::try_from(self.runs.iter().filter(|run| run.violated == wanted).count())
@@ -59,36 +59,36 @@ impl Cell {
         (broken, broken + valid)
     }
 
-    /// The interval of the rate of violations, at 95 %.
+    /// Returns the 95 % confidence interval of the share of runs with a violation.
     pub(crate) fn rate(&self) -> (f64, f64) {
         let (broken, all) = self.violations();
         wilson(broken, all)
     }
 
-    /// The sum of one count over all runs.
+    /// Sums a per-run count over all runs.
     pub(crate) fn sum(&self, count: impl Fn(&Measured) -> u64) -> u64 {
         self.runs.iter().map(count).sum()
     }
 
-    /// Share of the reads that are stale for sure.
+    /// Returns the share of reads that were definitely stale, or `None` without reads.
     pub(crate) fn stale(&self) -> Option<f64> {
         let reads = self.sum(|run| run.staleness.reads);
         (reads > 0).then(|| self.sum(|run| run.staleness.stale_reads) as f64 / reads as f64)
     }
 
-    /// Values that no order of the writes can place, for 10 000 operations.
+    /// Returns the number of values whose reads fit no write order, per 10,000 operations.
     pub(crate) fn per_ten_thousand(&self) -> Option<f64> {
         let operations = self.sum(|run| run.operations);
         let violations = self.sum(|run| run.staleness.violations);
         (operations > 0).then(|| violations as f64 * 1e4 / operations as f64)
     }
 
-    /// The proof with the fewest operations.
+    /// Returns the witness with the fewest operations.
     pub(crate) fn witness(&self) -> Option<&Proof> {
         self.runs.iter().filter_map(|run| run.witness.as_ref()).min_by_key(|it| it.operations)
     }
 
-    /// The largest k of all runs; none: nothing was measured.
+    /// Returns the worst k-atomicity level of any run, or `None` if nothing was measured.
     pub(crate) fn k(&self) -> Option<&'static str> {
         const ORDER: [&str; 4] = ["none", "at least 3", "2", "1"];
         ORDER.into_iter().find(|k| self.runs.iter().any(|run| run.staleness.k == *k))
@@ -98,7 +98,7 @@ impl Cell {
         Span::of(self.runs.iter().filter_map(figure).collect())
     }
 
-    /// Whether a run refuted what theory calls linearizable. Either theory or the store is wrong.
+    /// Returns whether a run had a violation although theory predicts linearizability.
     pub(crate) fn parts_from_theory(&self) -> bool {
         self.theory.linearizable == Some(true) && self.violations().0 > 0
     }
@@ -136,7 +136,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// R=2 and W=2 of 3, or R=W=1.
+    /// Builds a cell with N=3, and R=W=2 if `is_linearizable`, otherwise R=W=1.
     pub(crate) fn cell(setting: &str, is_linearizable: bool, runs: Vec<Measured>) -> Cell {
         let quorums = if is_linearizable { 2 } else { 1 };
         Cell {

@@ -1,5 +1,5 @@
-//! Which setting to use: one that keeps the promise by theory and that no run refuted; of several the
-//! fastest, or where speed does not tell them apart the one that survives most.
+//! Recommends a setting that meets the guarantee in theory and had no violation. The fastest wins;
+//! if speeds do not differ significantly, the one that tolerates the most failures.
 
 use squall_checker::sorting::LightSort as _;
 
@@ -18,14 +18,14 @@ pub(crate) enum Guarantee {
     FreshReads,
 }
 
-/// A recommendation.
+/// The recommended setting and the reason for it.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Choice {
-    /// None: no setting keeps the promise.
+    /// Name of the recommended setting; `None` if no setting qualifies.
     pub(crate) setting: Option<String>,
-    /// What speaks for it, in a sentence without its end.
+    /// The justification, without a final full stop.
     pub(crate) why: String,
-    /// Runs without a violation behind it.
+    /// Number of violation-free runs that support the recommendation.
     pub(crate) runs: u32,
 }
 
@@ -37,7 +37,8 @@ impl Guarantee {
         }
     }
 
-    /// Whether theory gives it; none: it is not known how the store works.
+    /// Returns whether the cell's setting meets the guarantee in theory; `None` if there is no
+    /// model.
     fn by_theory(self, cell: &Cell) -> Option<bool> {
         match self {
             Guarantee::Linearizable => cell.theory.linearizable,
@@ -45,7 +46,7 @@ impl Guarantee {
         }
     }
 
-    /// Whether a run showed that it is not kept.
+    /// Returns whether a run in `cell` violated the guarantee.
     fn is_refuted(self, cell: &Cell) -> bool {
         let missed = |run: &super::Measured| run.staleness.stale_reads + run.staleness.lost_writes;
         match self {
@@ -56,7 +57,7 @@ impl Guarantee {
 }
 
 impl Choice {
-    /// Chooses among the settings of all cells.
+    /// Picks the best setting among `cells` that meets `guarantee`.
     pub(crate) fn of(cells: &[Cell], guarantee: Guarantee) -> Choice {
         let name = guarantee.name();
         let sound = sound(cells, guarantee, Some(true));
@@ -69,7 +70,7 @@ impl Choice {
             });
             return Choice { setting: None, why, runs: 0 };
         };
-        // Where speed does not decide, that does which serves longest; of those the first.
+        // Among settings of similar speed, prefer the most fault-tolerant, then the fastest.
         let alike = sound.iter().filter(|(_, cost)| !least.is_below(cost)).map(|(name, _)| *name);
         let best = alike.clone().rev().max_by_key(|setting| survives(cells, setting));
         let best = best.unwrap_or_default();
@@ -107,8 +108,8 @@ fn settings(cells: &[Cell]) -> Vec<&str> {
     settings
 }
 
-/// What runs alone say of stores of which it is not known how they work; none if they all broke the
-/// promise, or proved nothing.
+/// Summarises the runs of stores that have no theoretical model. Returns `None` if every such
+/// setting had a violation or only inconclusive runs.
 fn without_theory(cells: &[Cell], guarantee: Guarantee) -> Option<String> {
     let unrefuted: Vec<&str> =
         sound(cells, guarantee, None).into_iter().map(|(setting, _)| setting).collect();
@@ -128,15 +129,15 @@ fn without_theory(cells: &[Cell], guarantee: Guarantee) -> Option<String> {
     ))
 }
 
-/// The settings that no run refuted and of which theory says this, with what they cost, the fastest
-/// first.
+/// Returns the settings without a violation whose prediction equals `by_theory`, with their
+/// latencies, fastest first.
 fn sound(cells: &[Cell], guarantee: Guarantee, by_theory: Option<bool>) -> Vec<(&str, Span)> {
     let is_kept =
         |cell: &Cell| guarantee.by_theory(cell) == by_theory && !guarantee.is_refuted(cell);
     let mut sound: Vec<(&str, Span)> = settings(cells)
         .into_iter()
         .filter(|setting| of(cells, setting).all(is_kept))
-        // Without a run that proved anything nothing speaks for a setting.
+        // A setting needs at least one conclusive run.
         .filter(|setting| of(cells, setting).any(|cell| cell.violations().1 > 0))
         .filter_map(|setting| Some((setting, cost(of(cells, setting))?)))
         .collect();
@@ -144,7 +145,8 @@ fn sound(cells: &[Cell], guarantee: Guarantee, by_theory: Option<bool>) -> Vec<(
     sound
 }
 
-/// Nodes that may be away while reads and writes are served, and while either are.
+/// Returns how many nodes may fail with both reads and writes available, and with at least one of
+/// them.
 fn survives(cells: &[Cell], setting: &str) -> (u32, u32) {
     let theory = of(cells, setting).next().map(|cell| cell.theory);
     theory.map_or((0, 0), |theory| {
@@ -153,12 +155,12 @@ fn survives(cells: &[Cell], setting: &str) -> (u32, u32) {
     })
 }
 
-/// One setting under all storms.
+/// Returns the cells of `setting`, one per fault profile.
 fn of<'a>(cells: &'a [Cell], setting: &'a str) -> impl Iterator<Item = &'a Cell> {
     cells.iter().filter(move |cell| cell.setting == setting)
 }
 
-/// Reads and writes alike, under all storms.
+/// Returns the range of read p50 plus write p50 over all runs in `cells`.
 fn cost<'a>(cells: impl Iterator<Item = &'a Cell>) -> Option<Span> {
     let runs = cells.flat_map(|cell| &cell.runs);
     Span::of(runs.filter_map(|run| Some(run.read?.p50_ms + run.write?.p50_ms)).collect())

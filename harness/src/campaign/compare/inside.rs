@@ -1,7 +1,6 @@
-//! What the traces of Squall's own stores tell of a run: how long messages took, how many there were,
-//! and when all replicas held the same.
+//! Extracts message delays, message counts and convergence time from the node traces of a run.
 //!
-//! Other stores write no traces; then all of this is unknown.
+//! Only Squall's built-in stores write traces, so these metrics are unknown for other stores.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
@@ -16,33 +15,33 @@ use squall_checker::sorting::LightSort as _;
 use super::measured::ms;
 use crate::results::RunFolder;
 
-/// Writes and delays that are kept.
+/// Maximum number of write timings, and of message delays, kept per run.
 const DELAYS_MAX: usize = 2_000;
 
-/// What the nodes of a run told.
+/// The metrics of a run that come from the nodes' traces.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct Inside {
-    /// From the last heal until all replicas held what had been written by then; endless if they
-    /// never did.
+    /// Time from the last heal until all replicas held every earlier write; infinite if they never
+    /// did.
     pub(crate) converged_ms: Option<f64>,
-    /// Messages between replicas, those of a coordinator to itself included.
+    /// Number of messages between replicas, including a coordinator's messages to itself.
     pub(crate) messages: Option<u64>,
     pub(crate) writes: Vec<Write>,
-    /// How long a small message took one way.
+    /// Sampled one-way delays of small messages.
     pub(crate) messages_ms: Vec<f64>,
-    /// Share of the reads that made their value durable first.
+    /// Share of the reads that needed a write-back.
     pub(crate) write_backs: f64,
 }
 
-/// A write, in milliseconds from the moment when its coordinator sent it.
+/// The timings of one write, in milliseconds since its coordinator sent it.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Write {
-    /// When replicas held it durably, the first one first.
+    /// The times at which the write became durable on each replica, ascending.
     pub(crate) held_ms: Vec<f64>,
     pub(crate) acknowledged_ms: f64,
 }
 
-/// A version: counter, node, incarnation, sequence.
+/// A version in a trace line: counter, node, incarnation, sequence.
 type Version = (u64, String, u64, u64);
 
 #[derive(Deserialize)]
@@ -78,14 +77,14 @@ struct Line<'a> {
     mono_offset_ns: i64,
 }
 
-/// An event with its time on the history's clock.
+/// A trace line with its time relative to the start of the history.
 struct Event<'a> {
     at_ns: u64,
     line: Line<'a>,
 }
 
 impl Inside {
-    /// Reads the traces in a run folder.
+    /// Computes the metrics from the traces in a run directory; all unknown if there are no traces.
     pub(super) fn of(folder: &RunFolder, history: &History) -> Inside {
         let Some(header) = history.header.as_ref().filter(|header| header.traces) else {
             return Inside::default();
@@ -112,7 +111,7 @@ fn events<'a>(files: &'a [String], origin_ns: u64) -> Vec<Event<'a>> {
     let mut events = Vec::new();
     for file in files {
         let mut offset_ns = 0;
-        // What cannot be read is the judge's to complain about.
+        // Skip unparsable lines; the checker reports them.
         for line in file.lines().filter_map(|line| serde_json::from_str::<Line<'a>>(line).ok()) {
             if line.kind == "start" || line.kind == "raft_start" {
                 offset_ns = line.mono_offset_ns;
@@ -125,7 +124,8 @@ fn events<'a>(files: &'a [String], origin_ns: u64) -> Vec<Event<'a>> {
     events
 }
 
-/// When every node that holds something held the newest that anybody had at the heal, or better.
+/// Returns the time from the heal until every holder of a key had at least the newest version that
+/// existed at the heal.
 fn converged(
     events: &[Event<'_>],
     healed_ns: u64,
@@ -133,7 +133,7 @@ fn converged(
     held: &dyn Fn(&Line<'_>) -> Option<(String, Version)>,
 ) -> Option<f64> {
     let mut newest: BTreeMap<String, Version> = BTreeMap::new();
-    // For each holder of a key, when it had caught up.
+    // The time at which each holder of a key caught up.
     let mut caught_up: BTreeMap<(String, &str), Option<u64>> = BTreeMap::new();
     let puts = events.iter().filter(|event| event.line.kind == kind);
     let puts: Vec<_> = puts.filter_map(|it| Some((it, held(&it.line)?))).collect();
@@ -185,7 +185,8 @@ fn of_quorum(events: &[Event<'_>]) -> Inside {
             }
             ("hint_send" | "repair", version) => {
                 calls += 1;
-                // Its copies from now on are not those of the write.
+                // Later copies of this version come from repair, so exclude the write from the
+                // timings.
                 version.iter().for_each(|version| {
                     sent.remove(version);
                 });
@@ -194,7 +195,7 @@ fn of_quorum(events: &[Event<'_>]) -> Inside {
         }
     }
     let writes: Vec<Write> = sent.values().filter_map(Sent::write).collect();
-    // The answer of the last replica that was waited for.
+    // Estimate a one-way delay as the time from the W-th durable copy to the response.
     let last = |write: &Write| Some(write.acknowledged_ms - write.held_ms.get(w.max(1) - 1)?);
     Inside {
         converged_ms: None,
@@ -205,7 +206,7 @@ fn of_quorum(events: &[Event<'_>]) -> Inside {
     }
 }
 
-/// A version on its way to the replicas.
+/// The raw timestamps of a write that is being replicated.
 #[derive(Default)]
 struct Sent {
     at_ns: u64,
@@ -239,7 +240,7 @@ fn of_raft(events: &[Event<'_>]) -> Inside {
     Inside { messages, messages_ms: thinned(messages_ms), ..Inside::default() }
 }
 
-/// At most [`DELAYS_MAX`] of them, evenly chosen.
+/// Keeps at most [`SAMPLES_MAX`] evenly spaced elements.
 fn thinned<T>(all: Vec<T>) -> Vec<T> {
     let step = all.len().div_ceil(DELAYS_MAX).max(1);
     all.into_iter().step_by(step).collect()

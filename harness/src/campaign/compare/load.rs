@@ -1,10 +1,10 @@
-//! What clients got, measured against what was due.
+//! Measures latency and availability against the scheduled load, correcting for coordinated
+//! omission.
 //!
-//! A client that waits for an answer sends nothing meanwhile, so that the operations it did not send
-//! would be missing from every average just when the store is slow ("coordinated omission"). A run
-//! has a rate, and so each client a time per operation. An operation after which the next one came
-//! late stands for all that were due until then, and a slow one for those that would have waited
-//! behind it.
+//! A client sends nothing while it waits for a response, so naive averages omit operations exactly
+//! when the store is slow. The run's rate gives each client an interval per operation. Each
+//! operation is weighted by the number of intervals until the client's next one, and a slow
+//! operation also adds latency samples for those that would have queued behind it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,10 +18,10 @@ use squall_checker::sorting::LightSort as _;
 
 use super::measured::ms;
 
-/// Parts into which the storm is cut for the picture of availability.
+/// Number of windows into which the fault phase is split for the availability chart.
 const WINDOWS: u64 = 60;
 
-/// Quantiles of successful operations, in milliseconds, corrected for coordinated omission.
+/// Latency quantiles and mean of successful operations, corrected for coordinated omission.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub(crate) struct Tail {
     pub(crate) p50_ms: f64,
@@ -30,55 +30,57 @@ pub(crate) struct Tail {
     pub(crate) mean_ms: f64,
 }
 
-/// Successes among the operations that were due.
+/// The numbers of successful and scheduled operations in one category.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Share {
-    /// A phase of the run, or the side of a fault on which the asked node stood.
+    /// The category: a phase of the run, or the contacted node's side of a fault.
     pub(crate) of: String,
     pub(crate) ok: u64,
     pub(crate) due: f64,
 }
 
-/// Availability in a part of the storm.
+/// Availability during one window of the fault phase.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub(crate) struct Window {
-    /// Share of the reads and writes that were due; none: none were.
+    /// Share of the scheduled reads that succeeded; `None` if none were scheduled.
     pub(crate) reads: Option<f64>,
     pub(crate) writes: Option<f64>,
-    /// Whether a fault was in force.
+    /// Whether a fault was active in the middle of the window.
     pub(crate) is_faulty: bool,
 }
 
-/// How often nodes could be reached.
+/// How much of the fault phase the nodes were running and reachable.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub(crate) struct Uptime {
-    /// Share of the time in which the node that a client asks was running.
+    /// Share of the time in which a client's coordinator was running.
     pub(crate) coordinator: f64,
-    /// Share of the time in which it reached another node.
+    /// Share of the time in which a running coordinator could reach a given replica.
     pub(crate) replica: f64,
-    /// Mean time between failures of a replica, and to its repair, as a coordinator sees them.
+    /// A replica's mean time between failures, as seen by a coordinator. `mttr_ms` is the mean time
+    /// to repair.
     pub(crate) mtbf_ms: f64,
     pub(crate) mttr_ms: f64,
 }
 
-/// Operations of the clients, each with how many it stands for.
+/// The client operations of a history, each weighted by the scheduled operations that it
+/// represents.
 pub(super) struct Load<'a> {
     history: &'a History,
     timeline: Timeline,
     nodes: Vec<String>,
-    /// Time per operation of one client; none: the next follows at once.
+    /// Scheduled interval between one client's operations; `None` if the rate is unlimited.
     slot_ns: Option<u64>,
     operations: Vec<(&'a Operation, f64)>,
     storm_ns: (u64, u64),
 }
 
-/// What holds at a moment.
+/// The nodes and links that are faulty at one moment.
 #[derive(Default)]
 struct State {
-    /// Nodes without a process, and those whose processes stand still.
+    /// Nodes whose process is killed.
     killed: BTreeSet<String>,
     paused: BTreeSet<String>,
-    /// Pairs of nodes between which nothing arrives.
+    /// Directed links, as (from, to), that drop all messages.
     cuts: BTreeSet<(String, String)>,
     is_faulty: bool,
 }
@@ -97,7 +99,7 @@ impl<'a> Load<'a> {
         let mut by_client: BTreeMap<u64, Vec<&Operation>> = BTreeMap::new();
         for operation in &history.operations {
             let client = seats.map_or(operation.process, |seats| operation.process % seats);
-            // Seats beyond the clients only do final reads.
+            // Client indexes beyond the configured clients only perform final reads.
             if seats.is_none() || client < clients {
                 by_client.entry(client).or_default().push(operation);
             }
@@ -130,14 +132,15 @@ impl<'a> Load<'a> {
         f.is_none_or(|f| self.history.function(operation) == f)
     }
 
-    /// Quantiles of one kind of operation during the storm.
+    /// Returns the latencies of successful `f` operations in the fault phase.
     pub(super) fn tail(&self, f: &str) -> Option<Tail> {
         let mut histogram = Histogram::<u64>::new(3).ok()?;
         let slot_us = self.slot_ns.map_or(0, |slot_ns| slot_ns / 1_000);
         for (operation, _) in self.of_storm() {
             if operation.outcome == Outcome::Ok && self.is(Some(f), operation) {
                 let latency_ns = operation.returned_ns()?.saturating_sub(operation.invoked_ns);
-                // A history may hold absurd times, of which a correction would make millions.
+                // Widen the interval for absurd latencies, or the correction would add millions of
+                // samples.
                 let slot_us = slot_us.max(latency_ns / 1_000_000);
                 histogram.record_correct(latency_ns / 1_000, slot_us).ok()?;
             }
@@ -151,19 +154,20 @@ impl<'a> Load<'a> {
         })
     }
 
-    /// Successes per second during the storm.
+    /// Returns the successful operations per second in the fault phase.
     pub(super) fn per_second(&self) -> Option<f64> {
         let ok = self.of_storm().filter(|(it, _)| it.outcome == Outcome::Ok).count();
         let (from_ns, to_ns) = self.storm_ns;
         (to_ns > from_ns).then(|| ok as f64 * 1e3 / ms(to_ns - from_ns))
     }
 
-    /// Share of what was due during the storm; `f`: of one kind of operation.
+    /// Returns the share of scheduled operations that succeeded in the fault phase, optionally only
+    /// for function `f`.
     pub(super) fn served(&self, f: Option<&str>) -> Option<f64> {
         share(self.of_storm().filter(|(operation, _)| self.is(f, operation)))
     }
 
-    /// For each phase, and for each side of faults.
+    /// Returns the success counts per phase and per side of a fault.
     pub(super) fn shares(&self) -> Vec<Share> {
         let mut sums: BTreeMap<(usize, String), (u64, f64)> = BTreeMap::new();
         let states = self.states();
@@ -186,7 +190,7 @@ impl<'a> Load<'a> {
         sums.into_iter().map(share).collect()
     }
 
-    /// The storm in equal parts.
+    /// Returns the availability in equal windows of the fault phase.
     pub(super) fn over_time(&self) -> Vec<Window> {
         let (from_ns, to_ns) = self.storm_ns;
         let length_ns = (to_ns.saturating_sub(from_ns) / WINDOWS).max(1);
@@ -205,13 +209,14 @@ impl<'a> Load<'a> {
         (0..WINDOWS).map(window).collect()
     }
 
-    /// Most nodes that were killed at once.
+    /// Returns the largest number of nodes that were killed at the same time.
     pub(super) fn crashed(&self) -> u64 {
         let began = self.timeline.injections.iter().filter_map(|it| it.applied_ns);
         began.map(|at_ns| self.states().at(at_ns).killed.len() as u64).max().unwrap_or(0)
     }
 
-    /// How often nodes were reached during the storm; none without nodes.
+    /// Samples node reachability over the fault phase. Returns `None` with fewer than two nodes or
+    /// an empty phase.
     pub(super) fn uptime(&self) -> Option<Uptime> {
         let (from_ns, to_ns) = self.storm_ns;
         let count = self.nodes.len() as f64;
@@ -234,7 +239,7 @@ impl<'a> Load<'a> {
             before = Some(unreached);
         }
         let (coordinator, replica) = (coordinators / SAMPLES as f64, reached / SAMPLES as f64);
-        // Per pair: how long it was there, and away, for each time that it went.
+        // Mean up time or down time per failure, for a pair of nodes.
         let per_failure = |share: f64| {
             if failures > 0.0 { ms(to_ns - from_ns) * share / failures } else { f64::INFINITY }
         };
@@ -247,7 +252,7 @@ impl<'a> Load<'a> {
     }
 }
 
-/// The faults of a run, by time.
+/// Looks up the active faults at any time of a run.
 struct States<'a>(&'a Timeline);
 
 impl States<'_> {
@@ -279,13 +284,14 @@ impl State {
         self.killed.contains(node) || self.paused.contains(node)
     }
 
-    /// Whether a question gets through and its answer back.
+    /// Returns whether messages pass in both directions between two nodes.
     fn reaches(&self, one: &str, other: &str) -> bool {
         let cut = |from: &str, to: &str| self.cuts.contains(&(from.to_owned(), to.to_owned()));
         one == other || self.cuts.is_empty() || !cut(one, other) && !cut(other, one)
     }
 
-    /// Where a node stands while something is down or cut off.
+    /// Classifies `node` as unavailable, or as on the majority or minority side of a partition.
+    /// Returns `None` if neither applies.
     fn side(&self, node: &str, nodes: &[String]) -> Option<&'static str> {
         if self.is_away(node) {
             return Some("at a node that is away");
@@ -299,7 +305,7 @@ impl State {
     }
 }
 
-/// Successes among what was due; more than was due cannot be served.
+/// Returns the share of scheduled operations that succeeded, capped at 1.
 fn share<'a>(operations: impl Iterator<Item = &'a (&'a Operation, f64)>) -> Option<f64> {
     let (mut ok, mut all) = (0.0, 0.0);
     for (operation, due) in operations {
@@ -313,8 +319,8 @@ fn share<'a>(operations: impl Iterator<Item = &'a (&'a Operation, f64)>) -> Opti
 mod tests {
     use super::*;
 
-    /// One client with ten operations per second; the third one hangs for half a second, while its
-    /// node is paused.
+    /// One client at ten operations per second. Its third operation takes half a second, because
+    /// the node is paused.
     const HISTORY: &str = r#"{"squall_history":1,"clients":1,"seats":2,"nodes":["n1","n2","n3"],"plan":{"workload":{"register":{"rate":10}}}}
 {"time":0,"type":"info","process":"harness","f":"phase","value":{"name":"storm"}}
 {"time":0,"type":"invoke","process":0,"f":"read","key":"x","value":null,"node":"n1"}

@@ -1,4 +1,4 @@
-//! What one run showed, from its history and the traces of its nodes.
+//! Computes the metrics of one run from its verdict, history and node traces.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -21,59 +21,60 @@ use crate::report::outages::{Availability, Outages};
 use crate::results::left::{Finding, last_words};
 use crate::results::{self, LATEST, RunFolder};
 
-/// What one run showed. Times are in milliseconds; an endless one means that it never came.
+/// The metrics of one run. Times are in milliseconds, and infinite if the event never happened.
 #[derive(Debug, Clone, PartialEq, Default, Serialize)]
 pub(crate) struct Measured {
-    /// Whether it broke a promise; none: it proved nothing.
+    /// Whether the run had a violation; `None` if it was inconclusive.
     pub(crate) violated: Option<bool>,
-    /// Its folder, if all are kept.
+    /// The run directory, if all runs are kept.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) folder: Option<String>,
-    /// Why it proved nothing, if it did not.
+    /// The reason why the run was inconclusive, if it was.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<String>,
-    /// The last words of a node's program that never got ready, before any fault.
+    /// The last output of a node that failed to become ready before any fault.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) unstarted: Option<String>,
-    /// What proves that it did.
+    /// The witness of the violation, if there was one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) witness: Option<Proof>,
     pub(crate) operations: u64,
-    /// Whether an unoptimised build made the run.
+    /// Whether the run used an unoptimised build.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) debug_build: bool,
     #[serde(flatten)]
     pub(crate) staleness: Staleness,
-    /// Latencies of successful operations during the storm.
+    /// Latency of successful reads in the fault phase.
     pub(crate) read: Option<Tail>,
     pub(crate) write: Option<Tail>,
-    /// Successes per second during the storm.
+    /// Successful operations per second in the fault phase.
     pub(crate) per_second: Option<f64>,
-    /// Share of the operations due during the storm that succeeded.
+    /// Share of the operations scheduled in the fault phase that succeeded.
     pub(crate) served: Option<f64>,
     pub(crate) served_reads: Option<f64>,
     pub(crate) served_writes: Option<f64>,
-    /// The same for each phase, and for each side of a fault.
+    /// Success counts per phase and per side of a fault.
     pub(crate) shares: Vec<Share>,
-    /// The longest time from a fault, and from its heal, to the next success of any client.
+    /// The longest time from a fault's start to the next success of any client. `after_heal_ms`
+    /// measures from the heal.
     pub(crate) outage_ms: Option<f64>,
     pub(crate) after_heal_ms: Option<f64>,
-    /// The longest time in which no read, and no write, was answered.
+    /// The longest time without a response to any read.
     pub(crate) read_outage_ms: Option<f64>,
     pub(crate) write_outage_ms: Option<f64>,
-    /// The share of the time without such an outage.
+    /// Share of the time without a read outage.
     pub(crate) read_availability: Option<f64>,
     pub(crate) write_availability: Option<f64>,
-    /// Faults that were not injected.
+    /// Number of planned faults that were not injected.
     pub(crate) skipped: u64,
-    /// Most nodes that were down at once.
+    /// The largest number of nodes that were down at the same time.
     pub(crate) crashed: u64,
-    /// From the last heal until all replicas held what had been written by then.
+    /// Time from the last heal until all replicas held every earlier write.
     pub(crate) converged_ms: Option<f64>,
     pub(crate) messages_per_operation: Option<f64>,
     pub(crate) fsyncs_per_operation: Option<f64>,
     pub(crate) uptime: Option<Uptime>,
-    /// The storm in equal parts, for the page.
+    /// Availability in equal windows of the fault phase, for the HTML report.
     #[serde(skip)]
     pub(crate) over_time: Vec<Window>,
     #[serde(skip)]
@@ -81,13 +82,13 @@ pub(crate) struct Measured {
 }
 
 impl Measured {
-    /// The longer of the outages of reads and writes.
+    /// Returns the longer of the read outage and the write outage.
     pub(crate) fn worst_outage_ms(&self) -> Option<f64> {
         self.read_outage_ms.into_iter().chain(self.write_outage_ms).reduce(f64::max)
     }
 }
 
-/// The smallest proof of a violation.
+/// The size and description of a violation's smallest witness.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Proof {
     #[serde(rename = "n_operations")]
@@ -95,35 +96,36 @@ pub(crate) struct Proof {
     pub(crate) sentence: String,
 }
 
-/// How far the registers were from linearizable.
+/// Metrics of how far a run's registers were from linearizable.
 #[derive(Debug, Clone, PartialEq, Default, Serialize)]
 pub(crate) struct Staleness {
-    /// Values that no order of the writes can place.
+    /// Number of values whose reads fit no order of the writes.
     pub(crate) violations: u64,
     pub(crate) reads: u64,
     pub(crate) stale_reads: u64,
-    /// At place k − 1: reads that missed at least k newer writes.
+    /// Element k − 1 is the number of reads that missed at least k newer writes.
     pub(crate) missed: Vec<u64>,
-    /// Reads by the time since the newest write was acknowledged.
+    /// Histogram of reads by the time since the newest write was acknowledged.
     pub(crate) visibility: Vec<Visible>,
-    /// Acknowledged, and never seen although older values were.
+    /// Number of acknowledged writes that were never read, although older values were.
     pub(crate) lost_writes: u64,
-    /// Reads of what nobody had written by then.
+    /// Number of reads of a value that had not been written yet.
     pub(crate) impossible_reads: u64,
-    /// `1`, `2`, `at least 3` or `none`.
+    /// The k-atomicity level: `1`, `2`, `at least 3` or `none`.
     pub(crate) k: &'static str,
-    /// By how much reads must begin earlier, and all operations be stretched, until the history is
-    /// linearizable.
+    /// Δ-atomicity: how much earlier reads must start for the history to be linearizable.
+    /// `gamma_ms` (Γ) is the same for stretching all operations.
     pub(crate) delta_ms: f64,
     pub(crate) gamma_ms: f64,
-    /// Reads that broke a session guarantee of their client.
+    /// Number of reads that violated read-your-writes. The next fields count the other session
+    /// guarantees.
     pub(crate) read_your_writes: u64,
     pub(crate) monotonic_reads: u64,
     pub(crate) monotonic_writes: u64,
     pub(crate) writes_follow_reads: u64,
 }
 
-/// Reads that began this long after a write was acknowledged, or longer.
+/// A histogram bucket of reads that began at least `from_ms` after a write was acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub(crate) struct Visible {
     pub(crate) from_ms: f64,
@@ -167,7 +169,7 @@ impl Staleness {
     }
 }
 
-/// The part of `verdict.json` that is not in the history.
+/// The fields of `verdict.json` that a comparison needs.
 #[derive(Deserialize)]
 struct VerdictFile {
     verdict: Verdict,
@@ -177,7 +179,7 @@ struct VerdictFile {
     findings: Vec<Finding>,
 }
 
-/// What the last run in `out` showed; a run that left nothing proved nothing.
+/// Measures the latest run in `out`. A run without readable results is inconclusive.
 pub(crate) fn measure(out: &Path) -> Measured {
     let run = results::open(Path::new(LATEST), out).ok();
     let measured = run.as_ref().and_then(|run| run.folder()).and_then(of_folder);
@@ -246,7 +248,7 @@ fn of_history(history: &History, inside: Inside) -> Measured {
     }
 }
 
-/// The longest of these times; endless if a success never came.
+/// Returns the longest time to a first success; infinite if a success never came.
 fn longest(firsts: impl Iterator<Item = FirstSuccess>) -> Option<f64> {
     let times = firsts.filter_map(|first| match first {
         FirstSuccess::NothingTried => None,
@@ -256,8 +258,8 @@ fn longest(firsts: impl Iterator<Item = FirstSuccess>) -> Option<f64> {
     times.reduce(f64::max)
 }
 
-/// Fsyncs of all nodes. A restart begins a new count, so that such nodes count as the others do on
-/// average.
+/// Estimates the total fsyncs of all nodes. A restart resets a node's counter, so restarted nodes
+/// are assigned the average of the others.
 fn fsyncs(numbers: &Numbers) -> Option<f64> {
     let whole: Vec<u64> = numbers
         .nodes

@@ -1,11 +1,12 @@
-//! Settings side by side: the same clients and the same faults for each, and what theory says of it.
+//! `squall compare`: measures several settings under the same workload and faults, and compares the
+//! results with theory.
 //!
-//! Every repetition has one seed for all settings, so each gets the same operations and the same
-//! storm; their order is drawn anew each time, since a machine drifts. One run at a time: a
-//! neighbour would be measured, too.
+//! Each repetition uses one seed for all settings, so they get the same operations and faults. The
+//! order is shuffled each time to cancel out machine drift. Runs are sequential, because concurrent
+//! runs would disturb each other's latencies.
 //!
-//! [`measured`] reads what a run left, [`theory`] has the formulas, and [`beside`](mod@beside) puts
-//! both next to each other. [`choice`] recommends a setting.
+//! [`measurements`] extracts the metrics of a run, [`theory`] predicts them, [`predictions`]
+//! compares the two, and [`recommendation`] picks a setting.
 
 mod beside;
 mod cell;

@@ -1,4 +1,4 @@
-//! Runs every setting under every storm, one run at a time.
+//! Executes the runs of a comparison: every setting under every fault profile, one run at a time.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,67 +18,67 @@ use crate::seed::derived_seed;
 use crate::seed::generator;
 use crate::seed::shuffle;
 
-/// One setting.
+/// One of the settings being compared.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Variant {
-    /// How the table calls it.
+    /// The setting's name in reports.
     pub(crate) name: String,
-    /// The words of `squall run` that make it.
+    /// The `squall run` arguments that select the setting.
     pub(crate) words: Vec<String>,
 }
 
-/// What is to be compared.
+/// The settings, faults and run parameters of a comparison.
 #[derive(Debug, Clone)]
 pub(crate) struct Options {
     pub(crate) variants: Vec<Variant>,
-    /// Storms, as `--faults` takes them.
+    /// Fault profiles, in the syntax of `--faults`.
     pub(crate) faults: Vec<String>,
-    /// Numbers of clients with which each setting is also run at full speed, without faults.
+    /// Client counts at which each setting is also run without a rate limit or faults.
     pub(crate) concurrency: Vec<u32>,
     pub(crate) time_ms: u64,
     pub(crate) repetitions: u32,
     pub(crate) seed: u64,
     pub(crate) out: PathBuf,
-    /// Whether the folder of every run stays.
+    /// Whether to keep the directory of every run.
     pub(crate) keep_runs: bool,
 }
 
-/// How one setting serves more and more clients.
+/// One setting's throughput and latency as the number of clients grows.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Scaling {
     pub(crate) setting: String,
-    /// One for each run.
+    /// One measurement per run.
     pub(crate) points: Vec<Point>,
-    /// None: too few loads for a claim.
+    /// The fitted scaling laws; `None` if there are too few client counts.
     pub(crate) fits: Option<Fits>,
 }
 
-/// All that was measured.
+/// All measurements of a comparison.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Played {
-    /// Settings first.
+    /// The cells, ordered by setting and then by fault profile.
     pub(crate) cells: Vec<Cell>,
     pub(crate) scaling: Vec<Scaling>,
-    /// Whether a person ended it early.
+    /// Whether the user interrupted the comparison.
     pub(crate) interrupted: bool,
 }
 
-/// Clients that share a key where more clients are compared with fewer.
+/// Clients per key in the scaling runs.
 const CLIENTS_PER_KEY: u32 = 5;
 
-/// One run that is due.
+/// One run to execute in each repetition.
 #[derive(Debug, Clone, Copy)]
 enum Job {
-    /// Of the cell at this place.
+    /// A run for the cell with this index.
     Cell(usize),
-    /// Of a setting with so many clients.
+    /// A scaling run: the setting's index and the number of clients.
     Load(usize, u32),
 }
 
-/// Makes all runs.
+/// Executes all runs of a comparison.
 ///
 /// # Errors
-/// If a setting cannot be run, or its folder cannot be written.
+/// If a setting cannot be run or its directory cannot be written.
 pub(crate) fn play(options: &Options) -> Result<Played> {
     let mut played = Played::begin(options)?;
     let loads = |place| options.concurrency.iter().map(move |clients| Job::Load(place, *clients));
@@ -114,7 +114,7 @@ pub(crate) fn play(options: &Options) -> Result<Played> {
 }
 
 impl Played {
-    /// All cells, without a run.
+    /// Creates the cells and scaling series, all still empty.
     fn begin(options: &Options) -> Result<Played> {
         let mut played = Played::default();
         for variant in &options.variants {
@@ -137,8 +137,8 @@ impl Played {
         Ok(played)
     }
 
-    /// Enters what a run showed, and says it in a few words. Its folder stays only as the example of
-    /// a violation.
+    /// Records a run and returns a one-line summary. Unless all runs are kept, deletes the run
+    /// directory except for a cell's first violation.
     fn take(&mut self, job: Job, measured: Measured, out: &Path) -> String {
         let place = match job {
             Job::Cell(place) => place,
@@ -175,7 +175,7 @@ impl Played {
         if measured.violated == Some(true) && cell.example.is_none() {
             cell.example = Some(out.join(LATEST).display().to_string());
         } else if measured.folder.is_none() {
-            // What shows nothing new would only fill the disk.
+            // Delete runs that are not needed as an example, to save disk space.
             let _ = fs::remove_dir_all(out);
         }
         let said = format!("{}, {}: {said}", cell.setting, cell.faults);
@@ -206,8 +206,8 @@ impl Job {
 }
 
 impl Options {
-    /// The longest default run of any setting whose cluster file has `returns` or `takes_over`; 0 if there
-    /// is none. A setting that cannot be planned is reported when it is run.
+    /// Returns the longest default run time of any setting whose cluster file has `returns` or
+    /// `takes_over`, or 0. Settings that cannot be planned are reported later, when they run.
     pub(crate) fn time_for_slow_stores_ms(&self) -> u64 {
         let default_ms = |variant: &Variant, faults: &String| {
             let mut words = words(self, variant, faults, 0);
@@ -220,7 +220,8 @@ impl Options {
     }
 }
 
-/// The same seed for all settings, so that each gets the same operations and the same storm.
+/// Builds the `squall run` arguments. All settings of a repetition share a seed, and so get the
+/// same operations and faults.
 fn words(options: &Options, variant: &Variant, faults: &str, repetition: u32) -> Vec<String> {
     let seed = derived_seed(options.seed, repetition.into());
     let common = [
@@ -228,14 +229,14 @@ fn words(options: &Options, variant: &Variant, faults: &str, repetition: u32) ->
         format!("--time={}ms", options.time_ms),
         format!("--seed={seed}"),
     ];
-    // Theory speaks of reads and writes. A cluster file says itself what is asked of it.
+    // Default to the register workload, which the theory covers. A cluster file selects its own.
     let is_said = |word: &String| word.starts_with("--workload") || is_cluster_file(word);
     let plain = (!variant.words.iter().any(is_said)).then(|| "--workload=register".to_owned());
     variant.words.iter().cloned().chain(plain).chain(common).collect()
 }
 
 impl Scaling {
-    /// Throughput and mean latency with so many clients, over all runs.
+    /// Returns the ranges of throughput and mean latency over the runs with this many clients.
     pub(crate) fn with(&self, clients: u32) -> Option<(Span, Span)> {
         let of = |figure: fn(&Point) -> f64| {
             Span::of(self.points.iter().filter(|it| it.clients == clients).map(figure).collect())
@@ -243,7 +244,7 @@ impl Scaling {
         Some((of(|point| point.per_second)?, of(|point| point.mean_ms)?))
     }
 
-    /// The numbers of clients, each once.
+    /// Returns the distinct client counts, ascending.
     pub(crate) fn loads(&self) -> Vec<u32> {
         let mut loads: Vec<u32> = self.points.iter().map(|point| point.clients).collect();
         loads.sort_unstable();

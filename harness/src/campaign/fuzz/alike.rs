@@ -1,5 +1,5 @@
-//! Which group each smaller plan belongs to. Two bugs can look alike in a storm; once they are small,
-//! their witnesses tell them apart.
+//! Assigns shrunk plans to failure groups. Two bugs can look alike under many faults, but their
+//! shrunk witnesses tell them apart.
 
 use std::collections::BTreeSet;
 
@@ -8,18 +8,18 @@ use squall_checker::sorting;
 use super::groups::Group;
 use super::shrunk::{Shrink, Small};
 
-/// A group, and what the witnesses of its small plans say.
+/// A failure group and the witness shapes of its shrunk plans.
 struct Known<'a> {
-    /// The name of the group that the failures were taken for.
+    /// Name of the group that the failures were originally assigned to.
     group: &'a str,
-    /// Its place among all groups.
+    /// Index of the group in the list of all groups.
     place: usize,
     shapes: BTreeSet<&'a str>,
 }
 
-/// Enters what was made smaller. One with another result than the first of its group opens a group
-/// of its own, and so does another violation that came up on the way. `is_whole`: the night came to
-/// its end.
+/// Attaches shrink results to their groups. A result with a different witness shape starts a new
+/// group, as does another violation found while shrinking. `is_complete` says whether the campaign
+/// ran to its end.
 pub(super) fn enter(groups: &mut Vec<Group>, shrinks: &[Shrink], is_whole: bool) {
     let mut known: Vec<Known<'_>> = Vec::new();
     for shrink in shrinks {
@@ -32,7 +32,7 @@ pub(super) fn enter(groups: &mut Vec<Group>, shrinks: &[Shrink], is_whole: bool)
             continue;
         };
         let shapes: BTreeSet<&str> = sorting::set(small.shapes.iter().map(String::as_str));
-        // Of some violations there is no witness, and so no difference.
+        // Violations without a witness cannot be told apart.
         let is_same = |known: &&mut Known<'_>| {
             known.group == shrink.group
                 && (known.shapes.is_empty()
@@ -71,7 +71,8 @@ pub(super) fn enter(groups: &mut Vec<Group>, shrinks: &[Shrink], is_whole: bool)
     }
 }
 
-/// Keeps the fastest plan that failed again; one for real processes comes first.
+/// Stores `shrunk` in `group` if it is the best so far: prefers plans that reproduced, then real
+/// over simulated ones, then the shortest.
 fn take(group: &mut Group, shrink: &Shrink, small: &Small) {
     let rank = |small: &Small| {
         let is_simulated = small.command.starts_with("squall sim ");
@@ -83,7 +84,7 @@ fn take(group: &mut Group, shrink: &Shrink, small: &Small) {
     }
 }
 
-/// The group of a failure that looked like others until it was small.
+/// Creates a new group for a failure whose shrunk witness differs from that of its original group.
 fn apart(shrink: &Shrink, small: &Small) -> Group {
     let shapes: Vec<&str> = small.shapes.iter().map(String::as_str).collect();
     Group {
@@ -96,7 +97,7 @@ fn apart(shrink: &Shrink, small: &Small) -> Group {
     }
 }
 
-/// Why a failure was not made smaller at all.
+/// Explains why no failure of `group` was shrunk.
 fn why_not(group: &Group, is_whole: bool) -> String {
     let by_hand =
         group.folder.as_ref().map(|run| format!("; run `squall shrink {run}` to shrink it"));

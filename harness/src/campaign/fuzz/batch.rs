@@ -1,5 +1,5 @@
-//! Simulated runs of a night. There are far too many for a line each, so a process plays a hundred
-//! and they leave one line.
+//! Summarises the simulated runs of a campaign. They are too numerous for a record each, so one
+//! process executes a hundred and produces one record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,96 +9,95 @@ use squall_checker::verdict::Verdict;
 use crate::results::group::shape;
 use crate::sim::explore::Outcome;
 
-/// Simulated runs in one process: some seconds.
+/// Number of simulated runs per process, which takes a few seconds.
 pub(super) const RUNS_MAX: u64 = 100;
 
-/// Failures of one group that a batch names. All are counted.
+/// Maximum number of failures per group that a batch lists. All failures are counted.
 const NAMED_MAX: usize = 2;
 
-/// Why a batch was played.
+/// The purpose of a batch of simulated runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Task {
-    /// To find something.
+    /// Search for new failures.
     Search,
-    /// To see whether a failure of real processes shows in the simulator; the number is that of the
-    /// run.
+    /// Try to reproduce a real run's failure in the simulator. The batch has that run's number.
     Trial,
-    /// A setting that is wrong on purpose.
+    /// Test a deliberately broken setting.
     Canary,
 }
 
-/// Why a batch was played, and its number among those of its kind.
+/// A batch's purpose and its number among the batches with that purpose.
 pub(crate) type BatchId = (Task, u64);
 
-/// What became of a batch.
+/// The results of a batch of simulated runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Batch {
     pub(crate) task: Task,
     pub(crate) number: u64,
-    /// As [`Record::guided`](super::Record::guided).
+    /// See [`RunRecord::guided`](super::RunRecord::guided).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) guided: bool,
     pub(crate) took_ms: u64,
-    /// By system.
+    /// The counts for each system, by name.
     pub(crate) systems: BTreeMap<String, Counts>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) hits: Vec<Hit>,
-    /// The command of the run at which the process died or hung.
+    /// The command of the run during which the process died or hung, if it did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) died_in: Option<String>,
 }
 
-/// The runs of one system.
+/// Verdict and coverage counts of one system's runs in a batch.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Counts {
     pub(crate) valid: u32,
     pub(crate) invalid: u32,
-    /// Runs that proved nothing, by reason.
+    /// Number of inconclusive runs, by reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) undecided: BTreeMap<String, u32>,
-    /// Faults that took effect, by kind.
+    /// Number of faults that took effect, by kind.
     #[serde(default)]
     pub(crate) faults: BTreeMap<String, u64>,
-    /// In how many runs each rare state was reached.
+    /// Number of runs that reached each rare state.
     #[serde(default)]
     pub(crate) rare: BTreeMap<String, u64>,
-    /// In how many runs each abstract state was reached; only those that were seldom seen before.
+    /// Number of runs that reached each abstract state, for states that were rarely seen before.
     #[serde(default)]
     pub(crate) sights: BTreeMap<String, u32>,
-    /// How many abstract states each run reached, all runs together.
+    /// Sum over all runs of the number of abstract states reached.
     #[serde(default)]
     pub(crate) n_sights: u64,
 }
 
-/// A simulated run that broke a promise.
+/// A simulated run that had a violation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hit {
-    /// Its number among all simulated runs of its kind.
+    /// The run's number among all simulated runs with the same purpose.
     pub(crate) number: u64,
-    /// The words after `squall sim` or `squall run` that make it again.
+    /// The `squall sim` or `squall run` arguments that reproduce the run.
     pub(crate) words: Vec<String>,
     pub(crate) group: String,
     pub(crate) message: String,
-    /// The faults that were in force then.
+    /// The faults that were active at the time of the violation.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) scene: BTreeSet<String>,
 }
 
 impl Counts {
-    /// All runs.
+    /// Returns the total number of runs.
     pub(crate) fn runs(&self) -> u32 {
         self.valid + self.invalid + self.n_undecided()
     }
 
-    /// Runs that proved nothing.
+    /// Returns the number of inconclusive runs.
     pub(crate) fn n_undecided(&self) -> u32 {
         self.undecided.values().sum()
     }
 }
 
 impl Hit {
-    /// The command that makes the same run for ever.
+    /// Returns the command that reproduces the run deterministically.
     pub(crate) fn command(&self) -> String {
         format!("squall sim {} --runs 1", self.words.join(" "))
     }
@@ -109,8 +108,8 @@ impl Batch {
         (self.task, self.number)
     }
 
-    /// Sums up what a process answered; `words` are those of all its runs, of which it may not have
-    /// played the last.
+    /// Summarises a simulator process's outcomes. `run_args` lists all requested runs; if there are
+    /// fewer outcomes, the process died in the first run without one.
     pub(super) fn of(
         (task, number): BatchId,
         words: &[Vec<String>],

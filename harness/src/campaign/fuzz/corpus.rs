@@ -1,4 +1,4 @@
-//! Plans that failed or showed something new, kept from night to night.
+//! The corpus: plans that failed or reached new coverage, kept between campaigns.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -16,36 +16,37 @@ use crate::plan::Plan;
 use crate::systems::SystemPlan;
 use crate::systems::cluster_file::Settings;
 
-/// Plans of one group of failures that are kept.
+/// Maximum number of plans kept per failure group.
 const FAILED_MAX: usize = 2;
 
-/// Plans that showed something new; a new one replaces the oldest.
+/// Maximum number of plans kept for new coverage. The oldest are evicted first.
 const NOVEL_MAX: usize = 200;
 
-/// A folder of plans. What it held when the night began is played again; what is added is for the
-/// next night.
+/// A directory of saved plans. A campaign replays the plans present at its start, and adds plans
+/// for the next campaign.
 #[derive(Debug)]
 pub(super) struct Corpus {
     folder: PathBuf,
-    /// Those that failed first.
+    /// The saved plans, with the failing ones first.
     pub(super) plans: Vec<Kept>,
-    /// The failures of earlier nights.
+    /// The failures found by earlier campaigns.
     pub(super) known: List,
 }
 
-/// A plan of an earlier night.
+/// A plan saved by an earlier campaign.
 #[derive(Debug, Clone)]
 pub(super) struct Kept {
-    /// By its file's name, so that it is the same on every machine and after a restart.
+    /// A hash of the file name, so that the number is the same on every machine and after a
+    /// restart.
     pub(super) number: u64,
-    /// As the night names it.
+    /// The plan's system, as the current campaign names it.
     pub(super) system: String,
     pub(super) path: PathBuf,
 }
 
 impl Kept {
-    /// The words that play it. What a cluster file says now counts, not what it said then: the
-    /// failure may have been mended there.
+    /// Returns the arguments that replay the plan. They use the current cluster file rather than
+    /// the saved copy, because the failure may have been fixed there.
     pub(super) fn words(&self) -> Vec<String> {
         let file = Some(&self.system).filter(|system| is_cluster_file(system));
         let plan = format!("--plan={}", self.path.display());
@@ -54,10 +55,10 @@ impl Kept {
 }
 
 impl Corpus {
-    /// Opens or makes the folder, for a night of these systems.
+    /// Opens or creates the corpus in `dir` for a campaign on `systems`.
     ///
     /// # Errors
-    /// A usage error if it cannot be written: that is known before the first run.
+    /// A usage error if `dir` is not writable, so that this is noticed before the first run.
     pub(super) fn open(folder: &Path, systems: &[String]) -> Result<Corpus> {
         let probe = folder.join(".writable");
         let written = fs::create_dir_all(folder)
@@ -71,7 +72,7 @@ impl Corpus {
         })?;
         let mut plans: Vec<Kept> =
             names(folder)?.iter().filter_map(|name| kept(folder, name, systems)).collect();
-        // `failed-…` stands before `novel-…`.
+        // Sorting by path puts `failed-…` before `novel-…`.
         plans.light_sort_by(|one, other| one.path.cmp(&other.path));
         let corpus = Corpus { folder: folder.to_owned(), plans, known: List::in_corpus(folder) };
         if !corpus.known.exists() {
@@ -80,8 +81,8 @@ impl Corpus {
         Ok(corpus)
     }
 
-    /// The failures of which there are plans. A corpus of an earlier version has no list, and its
-    /// files do not name them.
+    /// Derives failure hashes and placeholder names from the plan files, for a corpus from an older
+    /// version that has no list of known failures.
     fn failures(&self) -> Vec<(String, String)> {
         let names = self.plans.iter().filter_map(|kept| {
             let name = kept.path.file_name()?.to_str()?;
@@ -92,14 +93,15 @@ impl Corpus {
         all.into_iter().collect()
     }
 
-    /// The failure whose plan a run repeated.
+    /// Returns the name of the known failure whose plan `record` replayed, if any.
     pub(super) fn repeated(&self, record: &Record) -> Option<String> {
         let plan = record.plan_file().filter(|_| record.why == Why::Corpus)?;
         let known = self.known.read().unwrap_or_default();
         known.into_iter().find(|known| known.owns(plan)).map(|known| known.name)
     }
 
-    /// The plans of failures that are not settled, and that no run of the night has shown.
+    /// Returns the plans of known failures that still need clean runs and have not recurred in this
+    /// campaign.
     pub(super) fn unsettled(
         &self,
         is_seen: impl Fn(&Known) -> bool,
@@ -109,14 +111,15 @@ impl Corpus {
         self.plans.iter().filter(move |kept| open.iter().any(|known| known.owns(&kept.path)))
     }
 
-    /// Failures that no clean run can settle, as none of their plans can be read.
+    /// Returns the unresolved failures that have no readable plan, and so cannot be confirmed as
+    /// fixed.
     pub(super) fn without_plan<'a>(&self, known: &'a [Known]) -> impl Iterator<Item = &'a Known> {
         let has_plan = |known: &Known| self.plans.iter().any(|kept| known.owns(&kept.path));
         known.iter().filter(move |known| known.to_go() > 0 && !has_plan(known))
     }
 
-    /// Keeps the plan of a run that failed, or that reached a fault in a role and a phase in which
-    /// no kept plan has it. A plan that cannot be written is no reason to end a night.
+    /// Saves the plan of a run that failed or covered a new combination of fault, role and phase. A
+    /// write error is only logged.
     pub(super) fn keep(&self, record: &Record) {
         let news = record.coverage.sights.iter().filter(|sight| sight.contains(' '));
         let names: Vec<String> = match &record.group {
@@ -161,7 +164,7 @@ fn names(folder: &Path) -> Result<BTreeSet<String>> {
     Ok(names.filter(|name| name.ends_with(".json")).collect())
 }
 
-/// A plan that can still be read: one of a newer version is passed over.
+/// Loads a corpus plan. Returns `None` if it is unreadable, for example from a newer version.
 fn kept(folder: &Path, name: &str, systems: &[String]) -> Option<Kept> {
     let path = folder.join(name);
     match codec::read_file(&path)
@@ -180,8 +183,8 @@ fn kept(folder: &Path, name: &str, systems: &[String]) -> Option<Kept> {
     }
 }
 
-/// What a night of these systems calls one of a plan: by its cluster file, if it has one that is still
-/// there.
+/// Returns the campaign's name for the plan's system: its cluster file if that still exists,
+/// otherwise the system's own name.
 fn named(plan: &Plan, systems: &[String]) -> String {
     let name = plan.system.name();
     let is_described = matches!(plan.system, SystemPlan::ClusterFile(_));

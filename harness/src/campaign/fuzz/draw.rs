@@ -1,5 +1,5 @@
-//! What run k of a seed is: the words of a `squall run`, drawn over settings, workloads, sizes,
-//! storms and timings. Only settings under which a system promises to be right are drawn.
+//! Generates the `squall run` arguments for run k of a seed: a random setting, workload, size,
+//! fault profile and timing. Only settings under which the system should be correct are generated.
 
 use std::sync::LazyLock;
 
@@ -15,14 +15,15 @@ use crate::sandbox::disks;
 use crate::seed::generator;
 use crate::systems::SystemPlan;
 
-/// Attempts at a run whose choices fit together: deletes need a register, short storms few faults.
+/// Maximum attempts to generate a compatible combination of options. For example, deletes need a
+/// register workload.
 const TRIES_MAX: u64 = 100;
 
-/// Words that belong together, and how often they are drawn.
+/// A relative weight and the arguments or fault profile that it selects.
 pub(crate) type Choice = (u32, &'static str);
 
-/// Of a run with few faults, `storm` has two or three of its five kinds. So clocks and power failures
-/// come as often as each of those.
+/// Weights of the fault profiles. A short `storm` run has two or three of its five fault kinds, so
+/// these weights make clock and power faults as frequent as each of those.
 const FAULTS: &[Choice] = &[
     (30, "storm"),
     (15, "swarm"),
@@ -48,8 +49,8 @@ const CLIENTS: &[Choice] = &[
     (10, "--operation-timeout 300ms"),
 ];
 
-/// For the simulator: fewer operations a second, and so several times as many runs. With fewer still,
-/// a run has less to show before its first fault than a verdict needs.
+/// Client options for simulated runs. The lower rate allows several times as many runs; with even
+/// less, a run would have too few operations before its first fault for a verdict.
 const SIMULATED_CLIENTS: &[Choice] = &[
     (40, "--rate 200"),
     (20, "--rate 200 --clients 20"),
@@ -58,7 +59,7 @@ const SIMULATED_CLIENTS: &[Choice] = &[
     (10, "--rate 200 --operation-timeout 300ms"),
 ];
 
-/// Storms that the simulator cannot play, or only a little of.
+/// Fault profiles that the simulator supports only partly or not at all.
 const REAL_ONLY: &[&str] = &["swarm", "blackout", "disk", "links", "crash-points", "combos"];
 
 const QUORUM: &[Choice] = &[
@@ -85,10 +86,10 @@ const RAFT: &[Choice] = &[
 
 const ETCD: &[Choice] = &[(50, ""), (30, "--cas 50"), (20, "--workload mixed")];
 
-/// Of a database that a cluster file describes, nothing is known but that it has nodes.
+/// Options for a store described by a cluster file, where only the node count can be varied.
 const CLUSTER_FILE: &[Choice] = &[(80, ""), (20, "--nodes 5")];
 
-/// Workloads of transactions, for systems that have them.
+/// Transactional workloads, for the systems that support them.
 const TRANSACTIONS: &[Choice] = &[
     (35, "--workload list-append"),
     (20, "--workload rw-register"),
@@ -97,36 +98,37 @@ const TRANSACTIONS: &[Choice] = &[
     (15, "--workload write-skew"),
 ];
 
-/// Those that are judged by whatever level the store promises. The others ask for snapshot isolation.
+/// Transactional workloads that can be checked at any isolation level. The others need snapshot
+/// isolation.
 const TRANSACTIONS_OF_ANY_LEVEL: &[Choice] = &[
     (50, "--workload list-append"),
     (30, "--workload rw-register"),
     (20, "--workload write-skew"),
 ];
 
-/// Share of the runs of such a system, in percent, in which clients do transactions.
+/// Percentage of runs that use a transactional workload, if the system supports one.
 const TRANSACTIONS_PERCENT: u32 = 20;
 
-/// What a night draws its runs from.
+/// Generates the arguments of a campaign's runs from its seed.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Source<'a> {
-    /// Decides every run.
+    /// The campaign's seed, which determines every run.
     pub(crate) seed: u64,
     /// The systems to test, by name.
     pub(crate) systems: &'a [String],
-    /// Further words of every run.
+    /// User-supplied arguments that are added to every run.
     pub(crate) with: &'a [String],
     /// Whether the runs are for the simulator.
     pub(crate) simulated: bool,
 }
 
 impl Source<'_> {
-    /// The words after `squall run` for run `number`, its seed among them.
+    /// Returns the `squall run` arguments of run `number`, including its seed.
     ///
     /// # Errors
-    /// If no run has room for the further words.
+    /// If no generated run is compatible with the user's arguments.
     pub(crate) fn words(&self, number: u64) -> Result<Vec<String>> {
-        // One seed for each run, as `--runs` derives them.
+        // Derive the run's seed in the same way as `--runs`.
         let seed = crate::seed::derived_seed(self.first_seed(), number);
         let fitting = (0..TRIES_MAX).find_map(|attempt| {
             let mut rng = generator(seed ^ attempt.rotate_right(8), "fuzz.run");
@@ -146,21 +148,22 @@ impl Source<'_> {
         fitting.ok_or_else(|| self.refusal(seed))
     }
 
-    /// Whether transactions of the plan can be judged. Some client programs do none, and only a store
-    /// that promises a level says that it has them; or the user says so.
+    /// Returns whether the plan's workload can be checked. Transactions need a store that declares
+    /// an isolation level, or an explicit `--workload` from the user.
     fn is_promised(&self, plan: &Plan) -> bool {
         let is_said = || self.with.iter().any(|word| word.starts_with("--workload"));
         plan.workload.transactions().is_none() || plan.system.promises().is_some() || is_said()
     }
 
-    /// A cluster file that says how many nodes it has may not work with more.
+    /// Returns false if the plan overrides a cluster file's node count without the user asking for
+    /// it.
     fn has_its_size(&self, plan: &Plan) -> bool {
         let SystemPlan::ClusterFile(settings) = &plan.system else { return true };
         settings.cluster.usual.nodes.is_none_or(|nodes| nodes == settings.nodes)
             || self.with.iter().any(|word| word.starts_with("--nodes"))
     }
 
-    /// Simulated runs have seeds of their own.
+    /// Returns the seed from which run seeds are derived. Simulated runs use a separate one.
     fn first_seed(&self) -> u64 {
         match self.simulated {
             true => generator(self.seed, "fuzz.simulated").random_range(0..1 << 53),
@@ -203,7 +206,7 @@ impl Source<'_> {
         let time_s = if self.simulated { 9..=12 } else { 6..=10 };
         let time_s = rng.random_range(time_s);
         let clients = if self.simulated { SIMULATED_CLIENTS } else { CLIENTS };
-        // Where a system has none, such a run is refused and another one drawn.
+        // If the system has no transactions, the plan is rejected and another one is generated.
         let transactions = match system.as_str() {
             "quorum" => None,
             "raft" | "etcd" => Some(TRANSACTIONS),
@@ -215,7 +218,8 @@ impl Source<'_> {
         let storms = storms(self.simulated);
         let faults = pick(rng, &storms);
         let mut words = vec![system.clone(), format!("--seed={seed}")];
-        // A store that says how long it takes to come back gets the time that its faults need.
+        // A store that declares its recovery time keeps the default duration, which fits its
+        // faults.
         let has_times = |plan: Plan| plan.system.settings().rhythm().is_some();
         if !(is_cluster_file(system) && of_words(&words).is_ok_and(has_times)) {
             words.push(format!("--time={time_s}s"));
@@ -226,8 +230,8 @@ impl Source<'_> {
     }
 }
 
-/// Whether this machine can do any of the faults of a plan, if it has some. Clocks that it cannot move
-/// are in none.
+/// Returns false if the plan has only disk faults and this machine cannot inject them. Unsupported
+/// clock faults never appear in a plan.
 fn is_possible_here(plan: &Plan) -> bool {
     static HAS_DISKS: LazyLock<bool> = LazyLock::new(|| disks::refusal().is_none());
     let is_of_disks =
@@ -236,22 +240,22 @@ fn is_possible_here(plan: &Plan) -> bool {
     kinds.is_empty() || *HAS_DISKS || !kinds.iter().all(is_of_disks)
 }
 
-/// Whether the simulator plays any of the faults of a plan, if it has some. Between crash points it would
-/// only change the members.
+/// Returns whether the plan has no faults or the simulator supports some of them. Plans with crash
+/// points are rejected, because only their membership changes would be simulated.
 fn has_simulated_faults(plan: &Plan) -> bool {
     let (kinds, refused) = (plan.kinds(), crate::sim::refusals(plan));
     let is_played = |kind: &&str| !refused.contains_key(*kind);
     kinds.is_empty() || (kinds.iter().any(is_played) && !plan.has_crash_points())
 }
 
-/// The storms that are drawn, and how often.
+/// Returns the fault profiles to choose from, with their weights.
 pub(crate) fn storms(simulated: bool) -> Vec<Choice> {
     let fits = |(_, storm): &&Choice| !simulated || !REAL_ONLY.contains(storm);
     FAULTS.iter().filter(fits).copied().collect()
 }
 
-/// Whether the user says `--faults` or `--time`, which are drawn for every run. Of all else that is
-/// drawn, runs are taken that do not say it.
+/// Returns whether the user's arguments override the generated `--flag=value`, such as `--faults`
+/// or `--time`. Other conflicts are resolved by generating another run.
 fn is_said(word: &str, with: &[String]) -> bool {
     let flag = word.split_once('=').map(|(flag, _)| flag);
     flag.is_some_and(|flag| with.iter().any(|said| said.split('=').next() == Some(flag)))
@@ -360,7 +364,7 @@ mod tests {
         }
     }
 
-    /// How many of 400 runs have a fault of this kind.
+    /// Counts the runs, out of 400, that have a fault of this kind.
     fn runs_with(kind: &str) -> usize {
         let has = |words: Vec<String>| of_words(&words).is_ok_and(|it| it.kinds().contains(kind));
         (0..400).filter(|number| has(of(3, *number))).count()
@@ -381,7 +385,7 @@ mod tests {
         let all: Vec<String> = (0..400).map(|number| of(1, number).join(" ")).collect();
         let has = |part: &str| all.iter().any(|words| words.contains(part));
         let choices = [FAULTS, CLIENTS, QUORUM, RAFT, ETCD, TRANSACTIONS].concat();
-        // An ordinary user may lack `/dev/fuse`, and is then not offered runs of disk faults alone.
+        // An unprivileged user may lack `/dev/fuse`, and then gets no runs with only disk faults.
         let is_refused = |part: &str| {
             let words = ["raft", "--faults", part].map(String::from);
             of_words(&words).is_ok_and(|plan| !is_possible_here(&plan))

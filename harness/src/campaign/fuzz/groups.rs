@@ -1,4 +1,4 @@
-//! The different failures of a night: each with how often it came, and how to see it again.
+//! Groups a campaign's failures, with each group's frequency and a command that reproduces it.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,59 +13,59 @@ use crate::report::hints::pasted;
 use crate::report::page::sentence;
 use crate::statistics::wilson;
 
-/// Failures that are taken for the same one.
+/// Failures that are assumed to have the same cause.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub(crate) struct Group {
     pub(crate) name: String,
-    /// What the first of them says.
+    /// The violation message of the group's first failure.
     pub(crate) message: String,
-    /// The same as a person would say it; missing in nights of releases before 0.2.
+    /// A plain-language summary of the failure; absent in campaigns from releases before 0.2.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) sentence: Option<String>,
-    /// Whether tonight is the first night that showed it; missing if no earlier one is known.
+    /// Whether no earlier campaign found this failure; `None` if no earlier campaign is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) is_new: Option<bool>,
-    /// Runs of real processes that showed it.
+    /// Number of real runs that had this failure.
     pub(crate) hits: u32,
-    /// Simulated runs that showed it and are named.
+    /// Number of listed simulated runs that had this failure.
     pub(crate) simulated_hits: u32,
-    /// The faults that were in force when it failed, and in how many of these runs.
+    /// The faults that were active at the violation, each with its number of runs.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) scenes: BTreeMap<String, u32>,
-    /// How often the first one came again on real processes: `(hits, runs)`.
+    /// How often the first failure reproduced in real reruns: `(hits, runs)`.
     pub(crate) again: (u32, u32),
-    /// The interval of that rate at 95 %.
+    /// The 95 % confidence interval of the reproduction rate.
     pub(crate) again_rate: (f64, f64),
-    /// The command that makes the run again.
+    /// The command that repeats the failing run.
     pub(crate) command: String,
-    /// How long that takes, in milliseconds; 0: unknown.
+    /// Duration of the failing run; 0 if unknown.
     pub(crate) took_ms: u64,
-    /// The command that shows it in the simulator, for ever the same.
+    /// The command that reproduces the failure deterministically in the simulator.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) for_ever: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) folder: Option<String>,
-    /// The smallest plan that fails in the same way.
+    /// The minimised plan that reproduces the failure, if shrinking found one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) small: Option<Small>,
-    /// Why there is none, or may be a smaller one.
+    /// The reason why `small` is missing or may not be minimal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) how_far: Option<String>,
 }
 
 impl Group {
-    /// What happened, in one sentence: of nights of earlier releases, what the rule says.
+    /// Returns a one-sentence summary, falling back to the rule's message for older campaigns.
     pub(crate) fn said(&self) -> String {
         self.sentence.clone().unwrap_or_else(|| sentence(&self.message.replace('`', "")))
     }
 
-    /// The command that shows it again, and how long that may take if it does so seldom.
+    /// Returns the command that reproduces the failure and, for a rare one, the expected effort.
     pub(crate) fn repeat(&self) -> (String, Option<String>) {
         let (came, tried) = self.again;
         let Some(folder) = self.folder.as_ref().filter(|_| tried > 0 && came * 2 < tried) else {
             return (self.command.clone(), None);
         };
-        // Without a hit this is a lower bound.
+        // With no successful rerun, this is only a lower bound.
         let runs = tried.div_ceil(came.max(1));
         let seconds = (u64::from(runs) * self.took_ms).div_ceil(1_000);
         let time = if seconds < 120 {
@@ -79,14 +79,14 @@ impl Group {
     }
 }
 
-/// All that showed one failure.
+/// The real and simulated runs that had one failure.
 #[derive(Default)]
 struct Shown<'a> {
     real: Vec<&'a Record>,
     simulated: Vec<&'a Hit>,
 }
 
-/// All groups of violations that the night met, most hits first.
+/// Groups the violations of a campaign, most frequent first.
 pub(super) fn groups(records: &[&Record], batches: &[&Batch]) -> Vec<Group> {
     let mut by_name: BTreeMap<&str, Shown<'_>> = BTreeMap::new();
     for record in records.iter().filter(|record| is_finding(record, records)) {
@@ -108,8 +108,8 @@ pub(super) fn groups(records: &[&Record], batches: &[&Batch]) -> Vec<Group> {
     groups
 }
 
-/// Whether a run's failure is not just the one that was repeated. A repetition that fails in another
-/// way has found something.
+/// Returns whether a run's failure counts as a separate occurrence. A rerun counts only if it fails
+/// differently from the original run.
 fn is_finding(record: &Record, records: &[&Record]) -> bool {
     match record.why {
         Why::Canary => false,
@@ -121,10 +121,10 @@ fn is_finding(record: &Record, records: &[&Record]) -> bool {
 }
 
 fn group(name: &str, shown: &Shown<'_>, records: &[&Record]) -> Group {
-    // By number, so that it does not depend on who wrote what first.
+    // Choose by run number, so that the result does not depend on the order of the records.
     let first = shown.real.iter().min_by_key(|record| (!record.why.finds(), record.number));
     let simulated = shown.simulated.iter().min_by_key(|hit| hit.number);
-    // Repetitions have the number of the run that they repeat.
+    // A rerun has the same number as the run that it repeats.
     let (why, number) = match (first, simulated) {
         (Some(first), _) if first.why != Why::FromSimulator => (Why::Again, first.number),
         (Some(first), _) => (Why::FromSimulator, first.number),
@@ -155,7 +155,7 @@ fn group(name: &str, shown: &Shown<'_>, records: &[&Record]) -> Group {
         command: first.map(|first| first.command()).or(for_ever.clone()).unwrap_or_default(),
         took_ms: first.map_or(0, |first| first.took_ms),
         for_ever,
-        // Another run may have been kept in its place.
+        // The first run's directory may have been deleted, so fall back to any kept one.
         folder: first.into_iter().chain(&shown.real).find_map(|run| run.folder.clone()),
         small: None,
         how_far: None,

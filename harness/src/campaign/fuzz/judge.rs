@@ -1,4 +1,4 @@
-//! What all runs of a night together are worth.
+//! Combines the records of a campaign's shards into failure groups, statistics and a verdict.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,45 +18,45 @@ use crate::report::words::plural;
 use crate::results::RunFolder;
 use crate::results::group::shape;
 
-/// Most runs, in percent, that may prove nothing before the night itself proves too little.
+/// Maximum percentage of inconclusive runs before the campaign's verdict becomes unknown.
 const UNDECIDED_PERCENT_MAX: usize = 1;
 
-/// A night, judged.
+/// The verdict, failure groups and statistics of a fuzzing campaign.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Judged {
     pub(crate) squall_fuzz: u32,
     pub(crate) version: String,
     pub(crate) seed: u64,
     pub(crate) verdict: Verdict,
-    /// Why the verdict is not better, where no violation says it.
+    /// The reason why the campaign is not valid, apart from any violations.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<String>,
     pub(crate) groups: Vec<Group>,
     pub(crate) systems: Vec<SystemRuns>,
-    /// Runs that proved nothing, by reason.
+    /// Number of inconclusive runs, by reason.
     pub(crate) undecided: BTreeMap<String, u32>,
-    /// The canary's run that was reported, from 1; none: it was not found.
+    /// The 1-based attempt in which the canary was detected; `None` if it never was.
     pub(crate) canary_found_in: Option<u32>,
     pub(crate) missing_shards: Vec<u32>,
-    /// Failures of earlier nights that are not settled, and that this one did not see.
+    /// Unresolved failures from earlier campaigns that did not recur in this one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) not_seen: Vec<NotSeen>,
 }
 
-/// A failure that an earlier night found, and this one did not.
+/// A known failure that did not recur in this campaign but is not confirmed as fixed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct NotSeen {
     #[serde(flatten)]
     pub(crate) known: Known,
-    /// Clean runs that are missing until it is settled.
+    /// Number of further clean runs needed to confirm the fix.
     pub(crate) to_go: u32,
-    /// Why the night added none.
+    /// The reason why this campaign added no clean runs, if it added none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) why: Option<String>,
 }
 
 impl Judged {
-    /// Judges all runs of the folders in which these nights were found.
+    /// Evaluates the records and batches of the given shards. `expected` overrides the shard count.
     pub(crate) fn of<'a>(
         nights: &[Night],
         (records, batches): (
@@ -97,8 +97,8 @@ impl Judged {
 }
 
 impl Judged {
-    /// Enters what earlier nights had found. Until it is settled, a night without a failure proves
-    /// nothing: the bug may still be there.
+    /// Accounts for the failures of earlier campaigns. While one is unresolved, the verdict is at
+    /// best unknown, because the bug may still exist.
     pub(crate) fn with_known<'a>(
         mut self,
         known: Vec<Known>,
@@ -124,8 +124,7 @@ impl Judged {
         self
     }
 
-    /// Reads what happened from the runs that were kept, where the lines of an earlier release do not say
-    /// it.
+    /// Fills in missing summaries from the kept run directories, for records of older releases.
     pub(crate) fn with_sentences(mut self) -> Judged {
         for group in self.groups.iter_mut().filter(|group| group.sentence.is_none()) {
             let run = group.folder.as_ref().map(RunFolder::at);
@@ -134,8 +133,8 @@ impl Judged {
         self
     }
 
-    /// Says which failures are new tonight; `is_known`: an earlier night had found one of this name. What
-    /// is new comes first.
+    /// Marks each group as new or known, and sorts the new ones first. `is_known` returns whether
+    /// an earlier campaign found a group of that name.
     pub(crate) fn with_news(mut self, is_known: impl Fn(&str) -> bool) -> Judged {
         for group in &mut self.groups {
             group.is_new = Some(!is_known(&group.name));
@@ -144,8 +143,8 @@ impl Judged {
         self
     }
 
-    /// Enters places of the lines that could not be read. What stood there may have been a
-    /// violation, so that nothing is valid.
+    /// Lowers the verdict to at best unknown if any record is unreadable, because it may have been
+    /// a violation.
     pub(crate) fn with_damaged(mut self, places: &[String]) -> Judged {
         if let Some(first) = places.first() {
             let others = places.len() - 1;
@@ -156,14 +155,14 @@ impl Judged {
         self
     }
 
-    /// Enters what was made smaller; `is_whole`: the night came to its end.
+    /// Attaches the shrink results. `is_complete` says whether the campaign ran to its end.
     pub(crate) fn with_shrinks(mut self, shrinks: &[Shrink], is_whole: bool) -> Judged {
         super::alike::enter(&mut self.groups, shrinks, is_whole);
         self
     }
 }
 
-/// All runs, but for those that proved nothing and were made once more.
+/// Drops the inconclusive search runs that were retried, and keeps all other records.
 fn last_tries<'a>(records: impl Iterator<Item = &'a Record>) -> Vec<&'a Record> {
     let records: Vec<&Record> = records.collect();
     let second = records.iter().filter(|record| record.why == Why::Search && record.attempt > 0);
@@ -178,8 +177,8 @@ fn searches<'a>(batches: &[&'a Batch]) -> impl Iterator<Item = &'a Batch> {
     batches.iter().copied().filter(|batch| batch.task == Task::Search)
 }
 
-/// Runs that proved nothing, by verdict and reason. Reasons that differ in numbers and names are one,
-/// and the first of them stands for all.
+/// Counts inconclusive runs by verdict and reason. Reasons that differ only in numbers and names
+/// are merged under the first one.
 fn undecided(records: &[&Record], batches: &[&Batch]) -> BTreeMap<String, u32> {
     let mut undecided = BTreeMap::new();
     let mut firsts: BTreeMap<String, &str> = BTreeMap::new();
@@ -200,7 +199,7 @@ fn undecided(records: &[&Record], batches: &[&Batch]) -> BTreeMap<String, u32> {
     undecided
 }
 
-/// The first try in which the canary was found, from 1.
+/// Returns the 1-based attempt in which the canary was first detected.
 fn canary(records: &[&Record], batches: &[&Batch]) -> Option<u32> {
     let real = records
         .iter()
@@ -219,7 +218,7 @@ fn missing(nights: &[Night], expected: Option<u32>) -> Vec<u32> {
     (0..n_shards).filter(|k| !here.contains(k)).collect()
 }
 
-/// Why a night without a violation proves too little.
+/// Returns the reason why a campaign cannot be valid even without a violation, if there is one.
 fn reason(
     systems: &[SystemRuns],
     canary: Option<u32>,
@@ -230,7 +229,7 @@ fn reason(
         let shards: Vec<String> = missing.iter().map(ToString::to_string).collect();
         return Some(format!("these shards are missing or incomplete: {}", shards.join(", ")));
     }
-    // Simulated runs are many, and must not hide that real ones prove nothing.
+    // Count the tiers separately, so that many simulated runs cannot mask inconclusive real ones.
     let of = |simulated: bool| {
         let tier = || systems.iter().filter(move |runs| runs.simulated == simulated);
         let undecided: usize = tier().map(|runs| runs.undecided as usize).sum();
@@ -322,7 +321,7 @@ mod tests {
         let bad = [record(0, Verdict::Invalid), canary(Verdict::Invalid)];
         assert_eq!(with(&bad, 0).verdict, Verdict::Invalid);
         assert!(with(&bad, 0).not_seen.is_empty(), "it was seen");
-        // A corpus of an earlier version names it by the hash of its group alone.
+        // A corpus from an older version identifies a failure only by the hash of its group.
         for (name, n_open) in [(hash.as_str(), 0), ("0123456789abcdef", 1)] {
             let night = judged(&bad).with_known(vec![known(name, 0)], bad.iter());
             assert_eq!(night.not_seen.len(), n_open, "{name}");

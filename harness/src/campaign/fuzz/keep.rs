@@ -1,4 +1,4 @@
-//! The disk of a night: what is kept of a failed run, and how large all of it may be.
+//! Compresses the directories of failed runs and measures their disk usage.
 
 use std::fs::{self, File};
 use std::io;
@@ -10,11 +10,11 @@ use flate2::write::GzEncoder;
 
 use crate::results::{self, LATEST, RunFolder};
 
-/// Bytes of a block, as `st_blocks` counts them.
+/// Size of the blocks that `st_blocks` counts.
 const BLOCK_BYTES: u64 = 512;
 
-/// Packs what is large in the folder of a run: the nodes' data as one archive, and their traces.
-/// Everything can still be read: `squall check` takes a packed trace.
+/// Compresses the nodes' data and traces of the latest run in `out`. `squall check` can still read
+/// the compressed traces.
 pub(super) fn pack(out: &Path) {
     let Ok(input) = results::open(Path::new(LATEST), out) else { return };
     if let Some(folder) = input.folder() {
@@ -22,7 +22,7 @@ pub(super) fn pack(out: &Path) {
     }
 }
 
-/// The same for the folder itself.
+/// Compresses the nodes' data and traces in a run directory, and removes the binary history.
 pub(super) fn pack_run(folder: &RunFolder) {
     let nodes = fs::read_dir(folder.nodes()).into_iter().flatten().flatten();
     for node in nodes.map(|entry| entry.path()) {
@@ -31,7 +31,7 @@ pub(super) fn pack_run(folder: &RunFolder) {
             tracing::debug!(%error, "cannot compress a node's files; they are kept uncompressed");
         }
     }
-    // It says what the history says.
+    // The binary history duplicates the JSON history.
     let _ = fs::remove_file(folder.binary_history());
 }
 
@@ -60,7 +60,7 @@ fn pack_data(node: &Path) -> io::Result<()> {
     fs::remove_dir_all(data)
 }
 
-/// The bytes that a folder takes on the disk, without holes.
+/// Returns the bytes allocated on disk below `dir`. Holes in sparse files do not count.
 pub(super) fn size(folder: &Path) -> u64 {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let sizes = entries.map(|entry| match entry.metadata() {

@@ -1,8 +1,8 @@
-//! Failures of earlier nights: a night that does not see them again proves little.
+//! Tracks the failures found by earlier campaigns until they are confirmed as fixed.
 //!
-//! They stand in one list in the corpus, a line of JSON each. A failure is settled when as many clean
-//! runs of its plan have followed each other, over all nights, as refute the rate at which it came.
-//! A person settles it by a `#` before its line.
+//! The corpus lists them in a file with one JSON object per line. A failure is resolved once its
+//! plan has had enough consecutive clean runs, across campaigns, to refute its reproduction rate. A
+//! user can also resolve it by commenting out its line with `#`.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -20,26 +20,27 @@ use crate::results::coverage;
 use crate::results::group::identity;
 use crate::statistics::{runs_to_refute, wilson};
 
-/// The list in a corpus.
+/// Name of the known-failures file in a corpus directory.
 const LIST: &str = "known.jsonl";
 
-/// The rate of a failure that never came again. A hundred runs may hide it, and no number of runs
-/// refutes a rate of 0.
+/// Lower limit on the assumed reproduction rate, because no number of clean runs refutes a rate of
+/// 0.
 const RATE_MIN: f64 = 0.01;
 
-/// A failure that some night found.
+/// A failure that a campaign found, with its reproduction statistics.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Known {
-    /// Its group.
+    /// Name of the failure group.
     pub(crate) name: String,
     #[serde(default)]
     pub(crate) message: String,
-    /// How often it came again, until it came last. The run that found it does not count.
+    /// Reproductions among the `runs` reruns up to the last occurrence, not counting the original
+    /// run.
     pub(crate) hits: u32,
     pub(crate) runs: u32,
-    /// Clean runs of its plan since then.
+    /// Number of clean reruns since the last occurrence.
     pub(crate) clean: u32,
-    /// Hashes of the other names that this failure has had. Its plan files may carry any of them.
+    /// Hashes of the other names that this failure has had. Its plan files may use any of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) aliases: Vec<String>,
 }
@@ -49,35 +50,36 @@ impl Known {
         Known { name: name.into(), message: message.into(), ..Known::default() }
     }
 
-    /// Clean runs, one after another, that refute the rate at which it came.
+    /// Returns how many consecutive clean runs refute the failure's reproduction rate.
     pub(crate) fn needed(&self) -> u32 {
         let (least, _) = wilson(self.hits, self.runs);
         runs_to_refute(least.max(RATE_MIN))
     }
 
-    /// Those that are missing until it is settled.
+    /// Returns how many more clean runs are needed to confirm a fix.
     pub(crate) fn to_go(&self) -> u32 {
         self.needed().saturating_sub(self.clean)
     }
 
-    /// It is still there: what was clean since the last time was luck.
+    /// Records a recurrence, which moves the clean runs since the last one into the rate.
     fn came(&mut self, is_repetition: bool) {
         self.runs += self.clean + u32::from(is_repetition);
         self.hits += u32::from(is_repetition);
         self.clean = 0;
     }
 
-    /// Whether it has this very name. A list that was made from plans alone has hashes in their place.
+    /// Returns whether the failure has exactly this name, or its hash if the list was built from
+    /// plan files.
     fn is_named(&self, name: &str) -> bool {
         self.name == name || self.name == coverage::name(name)
     }
 
-    /// Whether it is this group, in whatever words a release names it.
+    /// Returns whether `name` denotes this failure, even in another release's wording.
     pub(crate) fn is(&self, name: &str) -> bool {
         self.is_named(name) || identity(&self.name) == identity(name)
     }
 
-    /// Whether this file of the corpus holds a plan of it.
+    /// Returns whether the corpus file `plan` is one of this failure's plans.
     pub(super) fn owns(&self, plan: &Path) -> bool {
         let file = plan.file_name().unwrap_or_default().to_string_lossy();
         let hash = file.strip_prefix("failed-").and_then(|rest| rest.split('-').next());
@@ -90,13 +92,13 @@ impl Known {
             || self.aliases.iter().any(|alias| alias == hash)
     }
 
-    /// Whether this run replayed one of the failure's plans.
+    /// Returns whether `record` is a replay of one of this failure's plans.
     fn is_replayed_by(&self, record: &Record) -> bool {
         record.why == Why::Corpus && record.plan_file().is_some_and(|plan| self.owns(plan))
     }
 
-    /// Names a failure of which only the hash is known after the violation that its plan reproduces.
-    /// The hash alone cannot be matched once a release has reworded the message.
+    /// If only the hash of the name is known, takes the name from a replay that reproduced the
+    /// failure. A hash alone stops matching once a release rewords the message.
     pub(super) fn identify<'a>(&mut self, records: impl Iterator<Item = &'a Record> + Clone) {
         let is_hash = self.name.bytes().all(|byte| byte.is_ascii_hexdigit());
         let mut groups = records.clone().filter_map(|record| record.group.as_deref());
@@ -109,7 +111,7 @@ impl Known {
         }
     }
 
-    /// Adds the clean runs of a night. The text says why none could be added.
+    /// Adds a campaign's clean replays. Also returns the reason if there were none to add.
     pub(super) fn after<'a>(
         mut self,
         records: impl Iterator<Item = &'a Record>,
@@ -130,11 +132,11 @@ impl Known {
     }
 }
 
-/// A line of the list.
+/// A line of the known-failures file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Line {
     Known(Known),
-    /// Struck out, or not to be read. It stays as it is.
+    /// A comment or an unparsable line, which is preserved verbatim.
     Other(String),
 }
 
@@ -154,7 +156,7 @@ impl Line {
     }
 }
 
-/// The failure of this name, or else the one that it had in another release.
+/// Finds the failure with exactly this name, or else with another release's wording of it.
 fn called<'a>(lines: &'a mut [Line], name: &str) -> Option<&'a mut Known> {
     let find = |is_it: fn(&Known, &str) -> bool| {
         lines.iter().position(|line| matches!(line, Line::Known(known) if is_it(known, name)))
@@ -166,7 +168,7 @@ fn called<'a>(lines: &'a mut [Line], name: &str) -> Option<&'a mut Known> {
     }
 }
 
-/// The list of a corpus.
+/// The known-failures file of a corpus.
 #[derive(Debug, Clone)]
 pub(crate) struct List {
     folder: PathBuf,
@@ -190,22 +192,22 @@ impl List {
         }
     }
 
-    /// The failure whose plan this file of a corpus holds, with the list that names it.
+    /// Returns the known failure that the corpus file `plan` belongs to, and the list that has it.
     pub(crate) fn of_plan(plan: &Path) -> Option<(List, Known)> {
         let list = List::in_corpus(plan.parent()?);
         let known = list.read().ok()?.into_iter().find(|known| known.owns(plan))?;
         Some((list, known))
     }
 
-    /// Whether a corpus has one; those of earlier versions do not.
+    /// Returns whether the file exists. Corpora from older versions have none.
     pub(super) fn exists(&self) -> bool {
         self.path().exists()
     }
 
-    /// All failures that are not struck out.
+    /// Reads all failures that are not commented out.
     ///
     /// # Errors
-    /// If a line is neither a failure nor struck out: it may have been one.
+    /// If a line cannot be parsed, because it may have been a failure.
     pub(crate) fn read(&self) -> Result<Vec<Known>> {
         let mut all = Vec::new();
         for (number, line) in (1..).zip(self.lines()?) {
@@ -224,7 +226,7 @@ impl List {
         Ok(all)
     }
 
-    /// Changes the list while nobody else does: several nights may share a corpus.
+    /// Rewrites the file atomically under an exclusive lock, because campaigns may share a corpus.
     fn change(&self, change: impl FnOnce(&mut Vec<Line>)) -> Result<()> {
         let folder = File::open(&self.folder).context("cannot open the corpus directory")?;
         let _alone = Flock::lock(folder, FlockArg::LockExclusive)
@@ -234,20 +236,21 @@ impl List {
         change(&mut lines);
         let text: String = lines.iter().map(|line| line.text() + "\n").collect();
         let beside = self.folder.join(format!("{LIST}.new"));
-        // An empty list would say that nothing is known.
+        // Sync before the rename, or a crash could leave an empty list and lose all known failures.
         File::create(&beside)
             .and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))
             .and_then(|()| fs::rename(&beside, self.path()))
             .with_context(|| format!("cannot write {}", self.path().display()))
     }
 
-    /// Begins a list with these groups.
+    /// Creates the list from pairs of name and message.
     pub(super) fn begin(&self, failures: &[(String, String)]) -> Result<()> {
         let known = |(name, message): &(String, String)| Line::Known(Known::new(name, message));
         self.change(|lines| lines.extend(failures.iter().map(known)))
     }
 
-    /// Enters what a run says of the failure whose plan it repeated, if it did, and what it found.
+    /// Updates the list with a run's result. `repeated` names the failure whose plan the run
+    /// replayed, if any.
     pub(super) fn learn(&self, repeated: Option<&str>, record: &Record) -> Result<()> {
         let is_hit = record.group.is_some();
         let is_clean = repeated.is_some() && record.verdict == Some(Verdict::Valid);
@@ -264,7 +267,8 @@ impl List {
                 Some(known) if is_hit => {
                     known.came(repeated.is_some_and(|it| known.is(it) || known.has_hash(it)));
                     known.message.clone_from(&record.message);
-                    // One with other words keeps its name, by which it owns its plans.
+                    // A reworded failure keeps its old name, because its plan files are named after
+                    // it.
                     if known.is_named(name) {
                         name.clone_into(&mut known.name);
                     } else if !known.has_hash(&coverage::name(name)) {
@@ -278,7 +282,7 @@ impl List {
         })
     }
 
-    /// Settles a failure that was shown to be mended; whether it was there.
+    /// Marks a failure as fixed, and returns whether it was in the list.
     ///
     /// # Errors
     /// If the list cannot be written.
@@ -332,7 +336,7 @@ mod tests {
             list.learn(Some(NAME), &record(0, Verdict::Valid)).unwrap();
         }
         assert_eq!(only(&list).to_go(), 0);
-        // The search meets it once more: all that was luck.
+        // The search finds the failure again, so the clean runs were luck.
         list.learn(None, &record(9, Verdict::Invalid)).unwrap();
         let known = only(&list);
         assert_eq!((known.hits, known.runs, known.clean), (2, 3 + needed, 0));

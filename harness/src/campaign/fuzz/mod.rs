@@ -1,16 +1,16 @@
-//! Many runs, each drawn from one seed: what a machine does at night.
+//! `squall fuzz`: a campaign of many runs, all generated from one seed.
 //!
-//! Run k of a seed is the same run on every machine ([`draw`]), so that several machines can share
-//! a night without talking to each other: machine i of n has the runs k with k mod n = i. `next`
-//! chooses what is run, `player` runs it, [`Record`] keeps one line of each run and `batch` one of
-//! a hundred simulated ones, and `judge` says what all of them together are worth, be they of one
-//! machine or of many.
+//! Run k of a seed is the same on every machine ([`generate`]), so machines can shard a campaign
+//! without communicating: machine i of n executes the runs with k mod n = i. `scheduler` picks the
+//! next run and `executor` executes it. A [`RunRecord`] stores one real run, `batch` stores a
+//! hundred simulated ones, and `evaluation` combines the records of one or more machines into a
+//! verdict.
 //!
-//! A failure is made smaller in the night that found it: `smaller` chooses which and for how long,
-//! `squall shrink` does it as a process of its own, and `alike` says which failures are the same.
+//! Failures are shrunk during the campaign, by `squall shrink` in a child process. `regroup` then
+//! uses the shrunk witnesses to tell different bugs apart.
 //!
-//! Whether a night says anything is itself tested: a *canary* is a setting that is known to be
-//! wrong, and a night that does not find it proves nothing.
+//! A campaign also tests itself with a *canary*, a setting that is known to be broken. If the
+//! canary is not caught, the campaign proves nothing.
 
 mod alike;
 mod batch;

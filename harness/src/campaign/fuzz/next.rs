@@ -1,7 +1,7 @@
-//! Which run comes next: the canary first, then what failed once again, then something new.
+//! Schedules a campaign's next job: first the canary, then reruns of failures, then new runs.
 //!
-//! Everything is decided by the lines that are there, so a night that was ended goes on as if
-//! nothing had happened.
+//! The choice depends only on the stored records and running jobs, so an interrupted campaign
+//! resumes where it stopped.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,66 +20,66 @@ use super::store::Store;
 use super::{Record, RunId, Why};
 use crate::sim::has_core;
 
-/// How often the first run of a group is repeated, so that its rate is known.
+/// Number of reruns of a group's first failure, to estimate its reproduction rate.
 pub(super) const REPETITIONS: u32 = 5;
 
-/// Each tenth hit of a known group is run again: two bugs can look alike.
+/// Every n-th failure of a group is also rerun, because two bugs can look alike.
 pub(super) const HITS_PER_REPETITION: usize = 10;
 
-/// How often such a hit is run again.
+/// Number of reruns of a later failure of a group.
 const LATER_REPETITIONS: u32 = 2;
 
-/// Groups whose hits are run again. A store that fails in more ways needs no more figures.
+/// Maximum number of failure groups that get reruns.
 pub(super) const GROUPS_MAX: usize = 20;
 
-/// Tries in which the canary must be found.
+/// Number of attempts within which the canary must be detected.
 const CANARY_TRIES: u64 = 5;
 
-/// A setting that is wrong: a read and a write need not meet. Faults only make it worse.
+/// A deliberately broken setting whose read and write quorums need not intersect.
 const CANARY: &str = "quorum --r 1 --w 1 --no-write-back --time 6s";
 
-/// Share of the time, in percent, that the simulator gets where it can play the systems.
+/// Percentage of the time that goes to the simulator, if it supports any of the systems.
 const SIMULATED_PERCENT: u64 = 20;
 
-/// Of so many runs of the search and the corpus, one is the corpus's.
+/// One in this many search and corpus runs is a corpus replay.
 const RUNS_PER_KEPT: usize = 7;
 
-/// The same while a known failure is not settled.
+/// The replay interval while a known failure is unresolved.
 const RUNS_PER_KNOWN: usize = 4;
 
-/// A process of a night.
+/// A unit of a campaign's work, executed by one child process.
 pub(super) enum Job {
-    /// A run of real processes.
+    /// A run with real processes.
     Run { id: RunId, words: Vec<String>, system: String },
-    /// A hundred simulated runs.
+    /// A batch of simulated runs.
     Batch { id: BatchId, words: Vec<Vec<String>> },
-    /// A failure that is made smaller with runs of real processes.
+    /// The shrinking of a failure, using real runs.
     Shrink { shrink: Box<Shrink>, limit: Limit },
 }
 
 impl Job {
-    /// Whether it goes on as long as it may: simulated runs of the search.
+    /// Returns whether this is a search batch, of which there is an unlimited supply.
     pub(super) fn is_endless(&self) -> bool {
         matches!(self, Job::Batch { id: (Task::Search, _), .. })
     }
 }
 
-/// What is under way.
+/// The jobs that are currently running.
 #[derive(Default)]
 pub(super) struct UnderWay {
     pub(super) runs: Vec<RunId>,
     pub(super) batches: Vec<BatchId>,
     pub(super) is_shrinking: bool,
-    /// Until nothing new is begun, if that is known.
+    /// Time left for starting new work; `None` if there is no time budget.
     pub(super) time_left: Option<Duration>,
 }
 
-/// All that the choice depends on.
+/// Picks the next job of a campaign.
 pub(super) struct Chooser<'a> {
     pub(super) options: &'a Options,
     pub(super) tuning: &'a Tuning,
     pub(super) corpus: Option<&'a Corpus>,
-    /// The systems that the simulator can play.
+    /// The systems that the simulator supports.
     pub(super) cores: Vec<String>,
 }
 
@@ -102,7 +102,8 @@ impl<'a> Chooser<'a> {
         }
     }
 
-    /// The next process; `is_over`: nothing new is begun any more.
+    /// Returns the next job to start. If `is_over`, only the canary and follow-ups of earlier runs
+    /// are scheduled.
     pub(super) fn next(
         &self,
         store: &Store,
@@ -159,8 +160,8 @@ impl<'a> Chooser<'a> {
         Some(Job::Run { id, words: words(id.1), system: "quorum".into() })
     }
 
-    /// A run that proved nothing, made once more. On a busy machine clients are slow, and too little
-    /// is done before the first fault: so it gets twice the time.
+    /// Returns a retry of an inconclusive run, with twice the duration. On a loaded machine, the
+    /// clients may complete too few operations before the first fault.
     fn second_try(&self, store: &Store, under_way: &UnderWay) -> Option<Job> {
         let undecided = |record: &&Record| {
             let second = (Why::Search, record.number, 1);
@@ -175,7 +176,7 @@ impl<'a> Chooser<'a> {
         })
     }
 
-    /// What failed, run again on real processes.
+    /// Returns a rerun of a real or simulated failure on real processes, if one is due.
     fn again(&self, store: &Store, under_way: &UnderWay) -> Option<Job> {
         if self.tuning.simulated {
             return None;
@@ -208,7 +209,8 @@ impl<'a> Chooser<'a> {
         Some(Job::Run { id, words: words.clone(), system: system.to_owned() })
     }
 
-    /// What failed on real processes, tried in the simulator: with its own seed, then with others.
+    /// Returns a batch that tries a real failure in the simulator, with its own seed and then
+    /// others.
     fn trial(&self, store: &Store, under_way: &UnderWay) -> Option<Job> {
         let firsts = hits_by_group(store).into_values().take(GROUPS_MAX);
         let mut firsts = firsts.filter_map(|hits| hits.into_iter().next());
@@ -256,7 +258,7 @@ impl<'a> Chooser<'a> {
         Ok(Some(Job::Batch { id: (Task::Search, number), words }))
     }
 
-    /// A plan of an earlier night, if it is its turn.
+    /// Returns a replay of a corpus plan, if one is due.
     fn kept(&self, store: &Store, under_way: &UnderWay) -> Option<Job> {
         let begun = |why: Why| {
             let done = store.records.keys().filter(|id| id.0 == why).count();
@@ -272,7 +274,8 @@ impl<'a> Chooser<'a> {
             return None;
         }
         let Share { index, of } = self.options.share;
-        // What is not settled is repeated again and again, and in turn with what is new.
+        // Plans of unresolved failures are replayed repeatedly, alternating with plans not yet
+        // replayed.
         let again = || {
             let all = unsettled.iter().flat_map(|kept| {
                 let id = |attempt| (Why::Corpus, kept.number, attempt * of + index);
@@ -294,7 +297,7 @@ impl<'a> Chooser<'a> {
         }
     }
 
-    /// A plan of the corpus, played with the program of the night.
+    /// Builds a job that replays a corpus plan with this campaign's `--program`.
     fn replay(&self, id: RunId, kept: &Kept) -> Job {
         let mut words = kept.words();
         let is_program = |word: &&String| word.starts_with("--program=");
@@ -314,7 +317,7 @@ impl<'a> Chooser<'a> {
     }
 }
 
-/// `--time=8s` with twice the time; any other word as it is.
+/// Doubles the duration in an argument such as `--time=8s`. Other arguments are unchanged.
 fn longer(word: &str) -> String {
     let seconds =
         word.strip_prefix("--time=").and_then(|time| time.strip_suffix('s')?.parse().ok());
@@ -325,7 +328,7 @@ fn is_new(store: &Store, under_way: &UnderWay, id: &RunId) -> bool {
     !store.records.contains_key(id) && !under_way.runs.contains(id)
 }
 
-/// The runs that found each group, by number.
+/// Returns the search and corpus runs that found each failure group, in id order.
 fn hits_by_group(store: &Store) -> BTreeMap<&str, Vec<&Record>> {
     let mut groups: BTreeMap<&str, Vec<&Record>> = BTreeMap::new();
     for record in store.records.values().filter(|record| record.why.finds()) {
@@ -354,7 +357,8 @@ mod tests {
         }
     }
 
-    /// Plays all that is chosen; a run of the search for which `fails` says so has a violation.
+    /// Drives the scheduler for `steps` jobs and returns the run ids. `fails` selects the search
+    /// runs that have a violation.
     fn play(tuning: &Tuning, steps: usize, fails: impl Fn(u64) -> bool) -> Vec<(Why, u64, u32)> {
         let (root, options) = (tempfile::tempdir().unwrap(), options());
         let mut store = Store::open(root.path(), night(0, 1), 1 << 30).unwrap();

@@ -1,4 +1,5 @@
-//! What a night is to do, and how it begins and ends. `player` makes its runs.
+//! The options and entry points of a fuzzing campaign: sets it up, hands it to `executor` and
+//! evaluates the result.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,41 +14,41 @@ use super::store::{Began, Night, Store, run_in};
 use crate::exit::usage;
 use crate::report::stdout;
 
-/// Most bytes that a night keeps, if nobody says another number.
+/// Default limit on the size of a campaign's directory.
 const KEEP_BYTES: u64 = 2 << 30;
 
-/// What a night is to do.
+/// The systems, budget, seed and shard of a fuzzing campaign.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// The systems to test, by name.
     pub systems: Vec<String>,
-    /// Further words for every run.
+    /// Additional `squall run` arguments for every run.
     pub with: Vec<String>,
-    /// Starts no new run after this time.
+    /// Time after which no new search run is started.
     pub budget: Option<Duration>,
-    /// Runs of the search in all, those of other machines included.
+    /// Total number of search runs across all shards.
     pub runs: Option<u64>,
-    /// Runs at once.
+    /// Number of concurrent jobs.
     pub jobs: usize,
-    /// Decides every run.
+    /// The seed that determines every run.
     pub seed: u64,
-    /// This machine's part.
+    /// This machine's shard of the campaign.
     pub share: Share,
-    /// The folder of this part.
+    /// The output directory of this shard.
     pub out: PathBuf,
 }
 
-/// How a night searches, and what it keeps.
+/// Advanced campaign options: simulation, corpus and disk limit.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Tuning {
-    /// Whether all runs are simulated. Else the simulator gets a share of the time.
+    /// Whether all runs are simulated. Otherwise the simulator gets only part of the time.
     pub simulated: bool,
-    /// Has no effect: choosing storms by what others had found did not find bugs sooner.
+    /// Ignored. Choosing faults by earlier coverage did not find bugs any sooner.
     pub guided: bool,
-    /// Where plans are kept from night to night.
+    /// Directory in which plans are kept between campaigns.
     pub corpus: Option<PathBuf>,
-    /// Most bytes of the night's folder.
+    /// Maximum size of the campaign's directory.
     pub keep_bytes: u64,
 }
 
@@ -57,41 +58,42 @@ impl Default for Tuning {
     }
 }
 
-/// Which runs are this machine's: those whose number is `index` modulo `of`.
+/// One machine's shard of a campaign: the runs whose number modulo `of` equals `index`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Share {
-    /// From 0.
+    /// The 0-based shard index.
     pub index: u32,
-    /// Machines in all.
+    /// The total number of shards.
     pub of: u32,
 }
 
 impl Share {
-    /// One machine does everything.
+    /// The only shard of a campaign that runs on one machine.
     pub const ALL: Share = Share { index: 0, of: 1 };
 }
 
-/// How a night ended.
+/// The outcome of running one shard of a campaign.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Played {
-    /// What it is worth, if this machine did all of it.
+    /// The result, which is only complete if this is the only shard.
     pub(crate) judged: Judged,
-    /// Whether a person ended it early.
+    /// Whether the user interrupted the campaign.
     pub interrupted: bool,
 }
 
-/// Plays a night, or goes on with one.
+/// Runs or resumes a fuzzing campaign with the default tuning.
 ///
 /// # Errors
-/// If the folder cannot be written, or no run fits to the further words.
+/// If the output directory is not writable, or no run is compatible with the additional arguments.
 pub fn play(options: &Options) -> Result<Played> {
     play_tuned(options, &Tuning::default())
 }
 
-/// The same, with all that can be set.
+/// Runs or resumes a fuzzing campaign with explicit tuning.
 ///
 /// # Errors
-/// As [`play`]; if the corpus cannot be written, or nothing is left to simulate.
+/// As for [`run_campaign`], or if the corpus is not writable or a system cannot be simulated as
+/// requested.
 pub fn play_tuned(options: &Options, tuning: &Tuning) -> Result<Played> {
     let corpus = tuning.corpus.as_deref();
     let corpus = corpus.map(|folder| Corpus::open(folder, &options.systems)).transpose()?;
@@ -103,8 +105,8 @@ pub fn play_tuned(options: &Options, tuning: &Tuning) -> Result<Played> {
             "`--sim` supports only `quorum` and `raft`",
         ));
     }
-    // Whether anything fits is known before the first run. What only real processes can do is no
-    // reason to give up a night of them.
+    // Reject incompatible arguments before the first run. If only the simulator cannot handle them,
+    // continue without it.
     chooser.source(tuning.simulated).words(0)?;
     if !chooser.cores.is_empty() && chooser.source(true).words(0).is_err() {
         chooser.cores.clear();

@@ -1,4 +1,4 @@
-//! `fuzz.html`: a night as one page, which needs no script and fetches nothing.
+//! Renders a campaign's result as `fuzz.html`, a self-contained page without scripts.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use crate::report::run_page::{pill, sign};
 use crate::report::words::{count, plural, shown, significant_percent};
 use crate::results::coverage::{describe_rare, rare_states};
 
-/// The page of a night, which links to the runs that failed; `out` is its folder.
+/// Renders the HTML report, with links to the failed runs relative to the directory `out`.
 pub(crate) fn html(night: &Judged, out: &Path) -> String {
     let sections = [
         ("Failures", "failures", failures(night, out)),
@@ -78,7 +78,7 @@ fn failures(night: &Judged, out: &Path) -> Markup {
     html! { @for group in &night.groups { (failure(group, out)) } }
 }
 
-/// One failure, with the commands that show it again.
+/// Renders one failure group, with the commands that reproduce it.
 fn failure(group: &Group, out: &Path) -> Markup {
     let for_ever = group.for_ever.as_ref().filter(|command| **command != group.command);
     let small = group.small.as_ref();
@@ -123,7 +123,7 @@ fn name(runs: &SystemRuns) -> String {
     format!("{}{}", shown(&runs.release), if runs.simulated { ", simulated" } else { "" })
 }
 
-/// What can be said of the rate of violations that is left.
+/// Renders the table of upper bounds on each system's violation rate.
 fn proof(night: &Judged) -> Markup {
     let titles = [
         "system",

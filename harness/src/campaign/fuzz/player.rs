@@ -1,4 +1,4 @@
-//! Plays a night: several processes at once, until the time is up or all runs are made.
+//! Executes a campaign's jobs as concurrent child processes until the time or run budget is spent.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -23,38 +23,39 @@ use crate::results::left::{Left, last_words};
 use crate::results::{self, LATEST};
 use crate::systems::cluster_file::Settings;
 
-/// A simulated run that takes longer hangs.
+/// Time without output after which a batch of simulated runs counts as hung.
 const SIMULATED_MAX: Duration = Duration::from_secs(60);
 
-/// Longest batch of simulated runs beside real ones; a part of the night's time if that is short. A
-/// busy machine plays fewer of them, and the real runs still have their turn.
+/// Maximum duration of a simulated batch in a campaign that also has real runs, so that those still
+/// get their turn on a loaded machine.
 const BATCH_MAX: Duration = Duration::from_secs(20);
 
-/// Shortest part of a night that a batch may take.
+/// A batch may take at most the campaign's time budget divided by this number.
 const BATCHES_IN_A_NIGHT: u32 = 20;
 
-/// Runs that fail at once before the night is given up.
+/// The campaign is abandoned if this many runs all exit early without a verdict.
 const TRIES_MAX: usize = 10;
 
-/// Runs whose nodes never get ready before the night is given up, if there are no others.
+/// The campaign is abandoned if this many runs all fail because the nodes never become ready.
 const STARTS_MAX: usize = 4;
 
-/// What is said of such a run, before the last words of its program.
+/// Prefix of the message of a run whose nodes never became ready. The program's last output
+/// follows.
 const UNSTARTED: &str = "the program did not start: ";
 
-/// A run that lasts this long has begun, in milliseconds.
+/// A run that ends without a verdict in less than this time counts as an early exit.
 const BEGUN_MS: u64 = 5_000;
 
-/// Between two lines that say how far the night is.
+/// Interval between progress lines.
 const NEWS: Duration = Duration::from_secs(60);
 
-/// A night under way.
+/// The state of a running campaign: its scheduler, store and child processes.
 pub(super) struct Player<'a> {
     chooser: Chooser<'a>,
     store: Store,
     began: Instant,
     news_at: Duration,
-    /// Whether only simulated runs are left, which could go on for ever.
+    /// Whether only search batches remain, which would otherwise continue indefinitely.
     is_ending: bool,
 }
 
@@ -67,7 +68,7 @@ impl<'a> Player<'a> {
         self.store
     }
 
-    /// Until the end; whether a person ended it.
+    /// Runs the campaign to its end. Returns whether the user interrupted it.
     pub(super) fn play(&mut self) -> Result<bool> {
         let mut pool = Pool::new()?;
         loop {
@@ -79,7 +80,7 @@ impl<'a> Player<'a> {
             if pool.len() == 0 {
                 return Ok(false);
             }
-            // Fewer than there could be: nothing else is to be begun.
+            // A free slot means that the scheduler has no other job to start.
             self.is_ending = !self.chooser.tuning.simulated
                 && pool.len() < self.chooser.options.jobs
                 && pool.labels().all(Job::is_endless);
@@ -99,7 +100,7 @@ impl<'a> Player<'a> {
         }
     }
 
-    /// Whether nothing new is begun any more.
+    /// Returns whether the campaign has stopped starting new search runs.
     fn is_over(&self) -> bool {
         let budget = self.chooser.options.budget;
         self.is_ending || budget.is_some_and(|budget| self.began.elapsed() >= budget)
@@ -141,8 +142,8 @@ impl<'a> Player<'a> {
         Ok(())
     }
 
-    /// Asks all runs to end and awaits that; a second signal ends them at once. What was under way
-    /// is run again when the night goes on.
+    /// Sends SIGTERM to all children and waits for them; a second signal or a timeout kills them.
+    /// Unfinished runs are repeated when the campaign resumes.
     fn stop(&mut self, pool: &mut Pool<Job>) -> Result<()> {
         stdout::note("stopping the runs in progress; press ctrl-C again to exit immediately");
         pool.interrupt();
@@ -155,7 +156,7 @@ impl<'a> Player<'a> {
         Ok(())
     }
 
-    /// Of what a person ended, only a shrink has something to keep: how far it came.
+    /// Saves the progress of an interrupted shrink job. Other interrupted jobs are discarded.
     fn set_aside(&mut self, run: Done<Job>) -> Result<()> {
         match run.what {
             Job::Shrink { shrink, .. } => self.enter_shrink(*shrink, run.took, true),
@@ -177,7 +178,7 @@ impl<'a> Player<'a> {
         self.store.enter_shrink(shrink)
     }
 
-    /// Enters what has ended, and ends what hangs.
+    /// Records the jobs that have finished, and kills those that hang or are out of time.
     fn collect(&mut self, pool: &mut Pool<Job>) -> Result<()> {
         pool.kill_hung_runs()?;
         let longest_run = pool.longest_limit();
@@ -185,7 +186,7 @@ impl<'a> Player<'a> {
             self.hangs(job, elapsed, longest_run) || self.is_late(job, elapsed)
         });
         while let Some(run) = pool.try_next()? {
-            // What it has played by then counts.
+            // A batch that is cut short still counts with the runs that it finished.
             let is_late = self.is_late(&run.what, run.took);
             let took_ms = u64::try_from(run.took.as_millis()).unwrap_or(u64::MAX);
             match run.what {
@@ -208,8 +209,8 @@ impl<'a> Player<'a> {
         Ok(())
     }
 
-    /// Why no run will ever begin here: a sandbox or a program that is missing, or one that never
-    /// starts.
+    /// Returns the reason if no run can start on this machine, such as a missing sandbox or a
+    /// program that never becomes ready.
     fn is_hopeless(&self) -> Option<&str> {
         let own = || self.store.records.values().filter(|record| record.why != Why::Canary);
         let is_unstarted = |record: &Record| record.message.starts_with(UNSTARTED);
@@ -230,7 +231,7 @@ impl<'a> Player<'a> {
         self.store.enter(record)
     }
 
-    /// Keeps what a run found for other nights, and what it says of failures that are known.
+    /// Saves a run's plan in the corpus if it is of interest, and updates the known failures.
     fn learn(&self, corpus: &Corpus, record: &Record) {
         let repeated = match record.why {
             Why::Canary | Why::FromSimulator => return,
@@ -251,7 +252,7 @@ impl<'a> Player<'a> {
         }
     }
 
-    /// Whether a batch of simulated runs has had its time.
+    /// Returns whether `run` is a simulated batch that has used up its time.
     fn is_late(&self, job: &Job, elapsed: Duration) -> bool {
         if !matches!(job, Job::Batch { .. }) {
             return false;
@@ -274,7 +275,7 @@ impl<'a> Player<'a> {
         }
     }
 
-    /// Whether a batch has not answered for long.
+    /// Returns whether a batch has written no output for [`SIMULATOR_TIMEOUT`].
     fn is_silent(&self, id: BatchId) -> bool {
         let entries = fs::read_dir(self.store.scratch_of_batch(id)).into_iter().flatten().flatten();
         let ages =
@@ -282,7 +283,8 @@ impl<'a> Player<'a> {
         ages.min().is_none_or(|age| age > SIMULATED_MAX)
     }
 
-    /// `missed_limit` is the limit of a run that hung and has no verdict.
+    /// Builds the record of a finished run from its output directory. `missed_limit` is the time
+    /// limit of a run that hung without a verdict.
     fn record(
         &self,
         id: RunId,
@@ -328,7 +330,7 @@ impl<'a> Player<'a> {
         }
     }
 
-    /// Says at once what a person would want to know at once.
+    /// Prints a run immediately if it found a new failure or ended without a verdict.
     fn tell_of(&self, record: &Record) {
         match (&record.group, record.why.finds()) {
             (_, false) => {}
@@ -384,31 +386,31 @@ impl<'a> Player<'a> {
     }
 }
 
-/// What failures of a system are filed under, however its cluster file was typed.
+/// Returns the system name used in failure groups, however the cluster file's path was written.
 fn system_of(word: &str) -> String {
     if is_cluster_file(word) { Settings::name_at(word.as_ref()) } else { word.to_owned() }
 }
 
-/// Says what happened, and below it the command that makes it happen again.
+/// Prints a message, followed by the command that reproduces the run.
 fn say(what: &str, command: &str) {
     stdout::note(what);
     stdout::note(&format!("  {command}"));
 }
 
-/// What the page of a run says first.
+/// Returns the one-sentence summary from the report of the latest run in `out`.
 fn said(out: &Path) -> Option<String> {
     let input = results::open(Path::new(LATEST), out).ok()?;
     Some(Card::in_folder(input.folder()?)?.sentence)
 }
 
-/// What the system of a run calls itself, and what the run reached.
+/// Returns the tested system's release and the coverage of the latest run in `out`.
 fn reached(out: &Path, left: &Left) -> Option<(String, Coverage)> {
     let input = results::open(Path::new(LATEST), out).ok()?;
     let folder = input.folder()?;
     let history = History::read(File::open(folder.history()).ok()?).ok()?;
     let system = history.header.as_ref().map(|header| header.system.as_str()).unwrap_or_default();
     let name = system.split(',').next().unwrap_or_default();
-    // `etcd 3.5.0`, or `mystore (version 7)` by a cluster file; Squall's own stores have its version.
+    // For example `etcd 3.5.0` or `mystore (version 7)`. Built-in stores have Squall's version.
     let is_release = name
         .split(' ')
         .nth(1)
@@ -420,13 +422,13 @@ fn reached(out: &Path, left: &Left) -> Option<(String, Coverage)> {
     Some((release, Coverage::of_run(folder, &history, left.broke_ns)))
 }
 
-/// Which build of a cluster file's own programs was tested, where nothing else tells it: `mystore,
-/// build 2d051a78`.
+/// Identifies the build of a cluster file's own programs by their hashes, as in
+/// `mystore, build 2d051a78`.
 fn build(header: &Header) -> Option<String> {
     let described = header.extra.get("plan")?.pointer("/system/cluster-file")?;
     let (name, files) = (described.get("name")?.as_str()?, described.get("files")?.as_str()?);
     let programs = described.get("programs")?.as_object()?;
-    // An interpreter stays the same when its script changes.
+    // Hash only the store's own files: an interpreter does not change when its script does.
     let own = programs.iter().filter(|(path, _)| Path::new(path).starts_with(files));
     let hashes: Vec<&str> = own.filter_map(|(_, hash)| hash.as_str()).collect();
     (!hashes.is_empty()).then(|| format!("{name}, build {}", coverage::name(&hashes.concat())))

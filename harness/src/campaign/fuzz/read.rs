@@ -1,4 +1,5 @@
-//! The lines of a night, read again: those of one machine to go on, or all parts to judge them.
+//! Reads a campaign's stored records, either of one shard to resume it or of all shards to merge
+//! them.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,31 +17,31 @@ use super::{Record, RunId};
 use crate::codec;
 use crate::exit::usage;
 
-/// All lines of a night.
+/// The records that one or more shards of a campaign have stored.
 #[derive(Debug, Default)]
 pub(crate) struct Lines {
     pub(crate) records: BTreeMap<RunId, Record>,
     pub(crate) batches: BTreeMap<BatchId, Batch>,
     pub(crate) shrinks: BTreeMap<ShrinkId, Shrink>,
-    /// What earlier nights had found when this one began.
+    /// The failures that were known from earlier campaigns when this one started.
     pub(crate) known: Vec<Known>,
-    /// Places that cannot be read: what stood there may have been a violation.
+    /// Locations of the unreadable lines, any of which may have recorded a violation.
     pub(crate) damaged: Vec<String>,
-    /// Those of them that are not the end of a file, where a machine that lost its power was writing.
+    /// The damaged lines that are not the last of their file, which a power loss cannot explain.
     pub(super) spoilt: Vec<String>,
 }
 
 impl Lines {
-    /// Names the known failures of which the corpus had only a hash.
+    /// Recovers the names of the known failures for which the corpus had only a hash.
     fn identify_known(&mut self) {
         self.known.iter_mut().for_each(|known| known.identify(self.records.values()));
     }
 }
 
-/// All folders of a night, as one: the lines of each run once, and whose part is missing.
+/// Reads and merges the shard directories of a campaign, dropping duplicate records.
 ///
 /// # Errors
-/// If one cannot be read, or they are of different nights.
+/// If a directory is unreadable or belongs to a different campaign.
 pub(crate) fn read_all(folders: &[PathBuf]) -> Result<(Vec<Night>, Lines)> {
     let mut nights: Vec<Night> = Vec::new();
     let mut all = Lines::default();
@@ -69,7 +70,7 @@ pub(crate) fn read_all(folders: &[PathBuf]) -> Result<(Vec<Night>, Lines)> {
             }
         }
         let lines = read_lines(folder)?;
-        // Each part plays the canary first. One that says it is done and has no line has lost them.
+        // Every shard runs the canary first, so a complete shard without records has lost them.
         let has_lines = !lines.records.is_empty() || !lines.batches.is_empty();
         let night = Night { complete: night.complete && has_lines, ..night };
         all.damaged.extend(lines.damaged);
@@ -92,7 +93,7 @@ pub(crate) fn read_all(folders: &[PathBuf]) -> Result<(Vec<Night>, Lines)> {
     Ok((nights, all))
 }
 
-/// The field that says how to read all others.
+/// The format version of a campaign manifest, parsed before the other fields.
 #[derive(serde::Deserialize)]
 struct Format {
     squall_fuzz: u32,
@@ -103,7 +104,7 @@ pub(crate) fn read_night(root: &Path) -> Result<Option<Night>> {
     match fs::read_to_string(&path) {
         Ok(text) => {
             let refusal = |why: String| usage(format!("{}: {why}", path.display()), "");
-            // A later format may lack any other field.
+            // A newer format may lack any of the other fields.
             let format = serde_json::from_str::<Format>(&text).map(|format| format.squall_fuzz);
             if let Some(later) = format.ok().filter(|format| *format != FORMAT) {
                 return Err(refusal(format!(
@@ -137,19 +138,19 @@ pub(super) fn read_lines(root: &Path) -> Result<Lines> {
     Ok(lines)
 }
 
-/// What earlier nights had found when this one began; `None` if it had no corpus, which remembers that.
+/// Returns the failures known at the campaign's start, or `None` if it ran without a corpus.
 pub(crate) fn read_known(root: &Path) -> Option<Vec<Known>> {
     root.join(KNOWN).exists().then(|| read_lines(root).unwrap_or_default().known)
 }
 
-/// Places that cannot be read, and those of them before the end of a file.
+/// Locations of unreadable lines: all of them, and those that are not the last of their file.
 #[derive(Default)]
 struct Damaged {
     all: Vec<String>,
     spoilt: Vec<String>,
 }
 
-/// Every line of a file that can be read. The others are named.
+/// Parses a JSON Lines file, adding the locations of unreadable lines to `damaged`.
 fn read_file<T: DeserializeOwned>(path: &Path, damaged: &mut Damaged) -> Result<Vec<T>> {
     let bytes = match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -231,7 +232,7 @@ mod tests {
         assert_eq!(damaged(Vec::new()), (0, vec![]), "an empty file is not damaged");
         let spoilt = whole.replacen("\"number\":1", "\"number\":?", 1);
         assert_eq!(damaged(spoilt.into_bytes()), (3, vec!["2".into()]));
-        // Bytes that are not text end no reading.
+        // Invalid UTF-8 affects only its own line.
         let mut bytes = whole.clone().into_bytes();
         bytes[3] = 0xff;
         assert_eq!(damaged(bytes), (3, vec!["1".into()]));

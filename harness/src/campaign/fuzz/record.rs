@@ -1,4 +1,4 @@
-//! One line for each run of a night: enough to run it again, and to judge the night.
+//! The record stored for each real run of a campaign, with enough detail to repeat and evaluate it.
 
 use std::path::Path;
 
@@ -7,84 +7,83 @@ use squall_checker::verdict::Verdict;
 
 use crate::results::coverage::Coverage;
 
-/// Why a run was made.
+/// The purpose of a run in a campaign.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Why {
-    /// To find something. Rates come from these runs alone.
+    /// A search for new failures. Only these runs count towards violation rates.
     Search,
-    /// To see how often a failure comes again.
+    /// A rerun that measures a failure's reproduction rate.
     Again,
-    /// A setting that is wrong on purpose.
+    /// A run of a deliberately broken setting.
     Canary,
-    /// A plan that failed, or showed something new, in an earlier night.
+    /// A replay of a plan that failed or reached new coverage in an earlier campaign.
     Corpus,
-    /// What failed in the simulator, tried on real processes.
+    /// A rerun of a simulated failure on real processes.
     FromSimulator,
 }
 
 impl Why {
-    /// Whether what fails under it is a finding of its own.
+    /// Returns whether a failure in such a run is a finding in its own right.
     pub(crate) fn finds(self) -> bool {
         matches!(self, Why::Search | Why::Corpus)
     }
 }
 
-/// What became of a run.
+/// The stored result of one real run of a campaign.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub(crate) why: Why,
-    /// Its number among those of its kind. Of a repetition: the number of the run that is repeated.
+    /// The run's number among those with the same purpose. A rerun has the original run's number.
     pub(crate) number: u64,
-    /// Counts the repetitions of one run.
+    /// The attempt number, which distinguishes reruns and retries of one run.
     #[serde(default)]
     pub(crate) attempt: u32,
-    /// The words after `squall run` that make it again.
+    /// The `squall run` arguments that repeat the run.
     pub(crate) words: Vec<String>,
-    /// The system that was tested, where the words do not begin with it.
+    /// The tested system; empty if it is the first argument.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) system: String,
-    /// What the system calls itself: `etcd 3.5.0`.
+    /// The system's name and version, such as `etcd 3.5.0`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) release: String,
-    /// Whether its storm was chosen for what others had found, as in nights of releases before 0.2.
-    /// Such runs give no rates.
+    /// Whether the faults were chosen by coverage, as in releases before 0.2. Such runs do not
+    /// count towards rates.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) guided: bool,
-    /// `None` if it left no verdict.
+    /// The run's verdict; `None` if it ended without one.
     pub(crate) verdict: Option<Verdict>,
-    /// Failures with the same name are taken for the same one.
+    /// Name of the failure group, if the run had a violation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) group: Option<String>,
-    /// What the decisive finding says, or what the run said last.
+    /// The decisive finding's message, or else the run's last output.
     #[serde(default)]
     pub(crate) message: String,
-    /// The same as a person would say it, as the run's own page does.
+    /// The plain-language summary from the run's own report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) sentence: Option<String>,
-    /// From its start to its end, in milliseconds.
+    /// The run's wall-clock duration.
     pub(crate) took_ms: u64,
-    /// What it reached. Of abstract states only those that were seldom seen before.
+    /// The run's coverage, listing only the abstract states that were rarely seen before.
     #[serde(default)]
     pub(crate) coverage: Coverage,
-    /// How many abstract states it reached in all.
+    /// Total number of abstract states that the run reached.
     #[serde(default)]
     pub(crate) n_sights: u32,
-    /// Its folder below that of the night, if it was kept.
+    /// The run directory, relative to the campaign's, if it was kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) folder: Option<String>,
 }
 
-/// Why a run was made, its number, and the attempt.
+/// Identifies a run within a campaign by purpose, number and attempt.
 pub(crate) type RunId = (Why, u64, u32);
 
 impl Record {
-    /// What tells it from all others of its night.
     pub(crate) fn id(&self) -> RunId {
         (self.why, self.number, self.attempt)
     }
 
-    /// The system that was tested.
+    /// Returns the name of the tested system.
     pub(crate) fn system(&self) -> &str {
         match self.system.as_str() {
             "" => self.words.first().map_or("", String::as_str),
@@ -92,35 +91,35 @@ impl Record {
         }
     }
 
-    /// The command that makes this run again.
+    /// Returns the command that repeats this run.
     pub(crate) fn command(&self) -> String {
         format!("squall run {}", self.words.join(" "))
     }
 
-    /// The file of the plan that it made again, if it was not drawn.
+    /// Returns the plan file that the run replayed, or `None` if its plan was generated.
     pub(crate) fn plan_file(&self) -> Option<&Path> {
         self.words.iter().find_map(|word| word.strip_prefix("--plan=")).map(Path::new)
     }
 
-    /// Whether rates may come from it: it was drawn, and not chosen for anything.
+    /// Returns whether the run is an unbiased random sample, and so counts towards rates.
     pub(crate) fn is_sample(&self) -> bool {
         self.why == Why::Search && !self.guided
     }
 
-    /// Whether its folder is worth something: it found a failure, or showed that one which the
-    /// simulator found is real.
+    /// Returns whether the run directory may be worth keeping: the run is a search or corpus run,
+    /// or it reproduced a simulated failure.
     pub(super) fn is_of_use(&self) -> bool {
         self.why.finds() || (self.why == Why::FromSimulator && self.group.is_some())
     }
 
-    /// Whether none of the faults in force when it failed was in force in these failures. Two bugs can
-    /// break the same rule in the same words.
+    /// Returns whether this run failed under faults that were active in none of `others`. That
+    /// hints at a different bug with the same message.
     pub(super) fn is_elsewhere<'a>(&self, others: impl Iterator<Item = &'a Record>) -> bool {
         let scene = &self.coverage.scene;
         !scene.is_empty() && others.into_iter().all(|it| it.coverage.scene.is_disjoint(scene))
     }
 
-    /// Whether it proved nothing, in whatever way.
+    /// Returns whether the run is neither valid nor invalid.
     pub(super) fn is_undecided(&self) -> bool {
         !matches!(self.verdict, Some(Verdict::Valid | Verdict::Invalid))
     }

@@ -1,5 +1,5 @@
-//! What a night of runs is worth: for a terminal, for a pull request, and for the programs of a CI.
-//! `fuzz_page` says the same as a page.
+//! Renders a campaign's result as terminal text, Markdown, GitHub annotations and JUnit XML. The
+//! `page` module renders it as HTML.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -15,10 +15,10 @@ use crate::report::words::{
 };
 use crate::sim::report::effects;
 
-/// Faults that are named with a failure.
+/// Maximum number of active faults listed for a failure.
 const SCENES_MAX: usize = 4;
 
-/// The summary for a terminal.
+/// Renders the campaign's summary for a terminal.
 pub(crate) fn text(night: &Judged) -> String {
     let mut text = String::new();
     let verdict = night.verdict.to_string().to_uppercase();
@@ -26,7 +26,7 @@ pub(crate) fn text(night: &Judged) -> String {
     for group in &night.groups {
         let _ = writeln!(text, "  {}{}", news(group), shown(&group.name));
         text.push_str(&wrapped(&shown(&group.said()), "    ", "    "));
-        // A person's sentence leaves out which rule it is about.
+        // The plain-language summary does not name the rule, so print the rule's message too.
         if group.sentence.is_some() {
             text.push_str(&wrapped(&shown(&group.message), "    ", "    "));
         }
@@ -56,12 +56,12 @@ pub(crate) fn text(night: &Judged) -> String {
     text
 }
 
-/// A word before what no earlier night has seen.
+/// Returns the prefix that marks a failure as new, or an empty string.
 fn news(group: &Group) -> &'static str {
     if group.is_new == Some(true) { "new: " } else { "" }
 }
 
-/// The smallest plan of a failure, what it shows, and how far it came.
+/// Returns the lines that describe a failure's minimised plan and the status of its shrinking.
 pub(crate) fn smaller(group: &Group) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some(small) = &group.small {
@@ -75,7 +75,7 @@ pub(crate) fn smaller(group: &Group) -> Vec<String> {
     lines
 }
 
-/// What one machine of several has done: it judges nothing.
+/// Renders the summary of one shard, which has no verdict until all shards are merged.
 pub(crate) fn of_shard(night: &Judged, out: &Path) -> String {
     let (runs, groups) = (searched(night), night.groups.len() as u64);
     format!(
@@ -86,7 +86,7 @@ pub(crate) fn of_shard(night: &Judged, out: &Path) -> String {
     )
 }
 
-/// The same for a step summary or a comment.
+/// Renders the campaign's summary as Markdown, for a CI step summary or a pull request comment.
 pub(crate) fn markdown(night: &Judged) -> String {
     let mut text = format!("## Squall: {}\n\n{}.\n\n", night.verdict, headline(night));
     if !night.groups.is_empty() {
@@ -111,7 +111,7 @@ pub(crate) fn markdown(night: &Judged) -> String {
     text
 }
 
-/// The command that makes the first run again, and that of the smallest plan.
+/// Formats the commands that reproduce the original failure and run its minimised plan.
 fn commands(group: &Group) -> String {
     let small = group.small.as_ref();
     let small = small.map(|it| format!("<br>{}: `{}`", cell(&it.size), it.command));
@@ -123,12 +123,12 @@ fn in_brackets(text: Option<String>) -> String {
     text.map_or_else(String::new, |text| format!(" ({text})"))
 }
 
-/// How many annotations of errors GitHub shows of one step
+/// Maximum number of error annotations that GitHub shows per step
 /// (<https://github.com/actions/toolkit/blob/main/docs/problem-matchers.md>).
 const ANNOTATIONS_MAX: usize = 10;
 
-/// One annotation for each group, as GitHub takes them. If there are more than it shows, the last one
-/// counts the rest.
+/// Renders one GitHub Actions error annotation per failure group. If there are too many, the last
+/// one counts the rest.
 ///
 /// A message has three characters escaped, and a title two more (`UnescapeData` and
 /// `UnescapeProperty` in `ActionCommand.cs` of actions/runner).
@@ -150,10 +150,11 @@ pub(crate) fn annotations(night: &Judged) -> String {
     lines
 }
 
-/// The night as test cases: one for each system, one for each group of failures, one for the canary.
+/// Renders JUnit XML with a test case per failure group, per system without a violation, and for
+/// whether the campaign was conclusive.
 ///
 /// # Errors
-/// If the library cannot write XML.
+/// If the XML cannot be serialised.
 pub(crate) fn junit(night: &Judged) -> Result<String> {
     let mut suite = TestSuite::new("squall fuzz");
     let mut add = |name: &str, failure: Option<(&str, String)>| {
@@ -174,7 +175,7 @@ pub(crate) fn junit(night: &Judged) -> Result<String> {
         let message = format!("{} {}{small}", group.said(), group.repeat().0);
         add(&group.name, Some(("invalid", message)));
     }
-    // Without numbers: a CI follows a test by its name.
+    // Keep run counts out of the names, because CI systems track tests by name.
     for runs in night.systems.iter().filter(|runs| runs.invalid == 0) {
         let tier = if runs.simulated { " in the simulator" } else { "" };
         add(&format!("{}{tier}: no violation", runs.system), None);
@@ -186,7 +187,7 @@ pub(crate) fn junit(night: &Judged) -> Result<String> {
     report.to_string().context("cannot write the JUnit XML report")
 }
 
-/// The night in a few words.
+/// Returns a one-line summary of the campaign's failures and run counts.
 pub(crate) fn headline(night: &Judged) -> String {
     let runs = |simulated: bool| -> u64 {
         let tier = night.systems.iter().filter(|runs| runs.simulated == simulated);
@@ -206,7 +207,7 @@ pub(crate) fn headline(night: &Judged) -> String {
     }
 }
 
-/// `1 new failure and 2 known ones`, as far as earlier nights are known.
+/// Formats the failure count, split into new and known failures if earlier campaigns are known.
 fn failures(night: &Judged, all: u64) -> String {
     let of = |is_new| night.groups.iter().filter(|it| it.is_new == Some(is_new)).count() as u64;
     match (of(true), of(false)) {
@@ -218,10 +219,10 @@ fn failures(night: &Judged, all: u64) -> String {
     }
 }
 
-/// Largest rate of violations that a short night may hide without a word, for each run.
+/// Bound on the violation rate above which the headline warns that there were too few runs.
 const HIDDEN_MAX: f64 = 0.3;
 
-/// What can hide from the few runs of a short night.
+/// Returns a warning if there were too few runs to rule out a frequent failure, or an empty string.
 fn hidden(night: &Judged) -> String {
     let real = night.systems.iter().filter(|runs| !runs.simulated);
     let most = real.map(|runs| runs.rate_at_most).fold(0.0, f64::max);
@@ -238,7 +239,7 @@ fn searched(night: &Judged) -> u64 {
     night.systems.iter().map(|runs| u64::from(runs.all())).sum()
 }
 
-/// How often a failure was seen, and how often it came again.
+/// Describes how often a failure was found and how often it reproduced.
 pub(crate) fn rate(group: &Group) -> String {
     let (hits, runs) = group.again;
     let interval = confidence_interval(group.again_rate);
@@ -256,7 +257,7 @@ pub(crate) fn rate(group: &Group) -> String {
     }
 }
 
-/// Under which faults it failed, the most frequent ones first.
+/// Lists the faults that were active at the violation, most frequent first.
 pub(crate) fn scenes(group: &Group) -> Option<String> {
     let mut scenes: Vec<_> = group.scenes.iter().collect();
     scenes.light_sort_by_key(|(_, runs)| std::cmp::Reverse(**runs));
@@ -269,7 +270,7 @@ pub(crate) fn scenes(group: &Group) -> Option<String> {
         .then(|| format!("faults active at the violation (number of runs): {}", scenes.join(", ")))
 }
 
-/// What the runs of one system prove.
+/// Describes the upper bound on one system's violation rate.
 pub(crate) fn bound(runs: &SystemRuns) -> String {
     let tier = if runs.simulated { " in the simulator" } else { "" };
     let decided = plural(u64::from(runs.valid + runs.invalid), "run");
@@ -291,7 +292,7 @@ pub(crate) fn bound(runs: &SystemRuns) -> String {
             "{release}{tier}: no violation in {decided}; with 95 % confidence, the violation rate \
              per run is below {bound}{hidden}"
         ),
-        // No upper bound below 100 % follows from runs that all failed.
+        // If every run failed, the upper bound is 100 % and not worth stating.
         invalid if runs.valid == 0 => {
             format!("{release}{tier}: {invalid} of {decided} had a violation")
         }
@@ -302,7 +303,7 @@ pub(crate) fn bound(runs: &SystemRuns) -> String {
     }
 }
 
-/// How the canary was found.
+/// Describes whether the canary was detected, and on which attempt.
 pub(crate) fn canary(night: &Judged) -> String {
     match night.canary_found_in {
         Some(number) => format!("detected on attempt {number}"),
@@ -310,7 +311,7 @@ pub(crate) fn canary(night: &Judged) -> String {
     }
 }
 
-/// Facts, some with others below them.
+/// Returns the report's closing statistics, each with its indented detail lines.
 fn facts(night: &Judged) -> Vec<(String, Vec<String>)> {
     let of_system = |runs: &SystemRuns| {
         let mut more = effects(&runs.system, &runs.faults, &runs.rare);
@@ -353,7 +354,7 @@ fn facts(night: &Judged) -> Vec<(String, Vec<String>)> {
     facts
 }
 
-/// A text inside a table of Markdown.
+/// Escapes text for a Markdown table cell.
 fn cell(text: &str) -> String {
     shown(text).replace('|', "\\|").replace('<', "&lt;")
 }

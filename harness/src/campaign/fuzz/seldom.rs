@@ -1,29 +1,29 @@
-//! How often each abstract state was reached: never, once, or more. More does not matter, so a line
-//! names only states that were seldom seen before, and a night of any length stays small.
+//! Counts whether each abstract state was reached never, once or more often. Records list only a
+//! state's first two occurrences, which keeps a long campaign's output small.
 //!
-//! Shards of a night each name their first two sightings of a state, so their lines together still
-//! say which states were seen once.
+//! Each shard lists its own first two occurrences, so the merged records still show which states
+//! were seen exactly once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::batch::Batch;
 use super::record::Record;
 
-/// Sightings of a state after which it is not named any more.
+/// Number of occurrences after which a state is no longer listed in records.
 const OFTEN: u32 = 2;
 
-/// All states that were seen.
+/// Saturating occurrence counts of the abstract states that a campaign has reached.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Seldom {
-    /// By runs that were drawn and not chosen.
+    /// Occurrences in randomly sampled runs.
     sampled: BTreeMap<String, u32>,
-    /// By any run.
+    /// The states reached by any run.
     all: BTreeSet<String>,
 }
 
 impl Seldom {
-    /// Enters what a run reached and leaves in it what is to be named; returns how much of it was
-    /// new.
+    /// Counts a run's states and removes the frequently seen ones from `record`. Returns the number
+    /// of new states.
     pub(super) fn enter(&mut self, record: &mut Record) -> usize {
         let prefix = format!("{} ", record.system());
         let is_sample = record.is_sample();
@@ -37,7 +37,7 @@ impl Seldom {
         n_new
     }
 
-    /// The same for simulated runs.
+    /// Counts a batch's states and removes the frequently seen ones from `batch`.
     pub(super) fn enter_batch(&mut self, batch: &mut Batch) {
         let is_sample = !batch.guided;
         for (system, counts) in &mut batch.systems {
@@ -49,7 +49,7 @@ impl Seldom {
         }
     }
 
-    /// Remembers what an earlier process entered.
+    /// Restores the counts from stored records when a campaign resumes.
     pub(super) fn recall<'a>(
         &mut self,
         records: impl Iterator<Item = &'a Record>,
@@ -69,7 +69,8 @@ impl Seldom {
         }
     }
 
-    /// Whether it was never seen before, and whether this sighting is to be named.
+    /// Counts `times` occurrences of a state. Returns whether it is new, and whether to list it in
+    /// the record.
     fn see(&mut self, name: &str, times: u32, is_sample: bool) -> (bool, bool) {
         let is_new = !self.all.contains(name);
         if is_new {
@@ -85,8 +86,8 @@ impl Seldom {
     }
 }
 
-/// How much of what runs reach was never reached yet (Good 1953): the share of all sightings that
-/// were the only one of their state. `sights`: in how many runs each state was named.
+/// Returns the Good-Turing estimate (Good 1953) of the probability of an unseen state: the share of
+/// all observations whose state occurred only once.
 pub(super) fn unseen(sights: &BTreeMap<&str, u32>, n_sightings: u64) -> Option<f64> {
     let once = sights.values().filter(|times| **times == 1).count();
     (n_sightings > 0).then(|| once as f64 / n_sightings as f64)

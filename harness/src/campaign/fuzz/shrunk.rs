@@ -1,5 +1,5 @@
-//! What became of a failure that the night made smaller: a plan that a person can read, how often
-//! it fails, and what its witness says.
+//! Starts `squall shrink` for a failure of a fuzzing campaign and records the result: the minimised
+//! plan, its reproduction rate and its witness.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -24,85 +24,85 @@ use crate::report::words::shown;
 use crate::results::RunFolder;
 use crate::results::left::{last_words, witness};
 
-/// The run that is made smaller: why it was made, and its number.
+/// Identifies the run being shrunk by its purpose and number.
 pub(crate) type ShrinkId = (Why, u64);
 
-/// One line of `shrunk.jsonl`. A shrink that goes on writes another one, which counts.
+/// One line of `shrunk.jsonl`. A resumed shrink appends a line that supersedes the earlier one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Shrink {
     pub(crate) why: Why,
     pub(crate) number: u64,
-    /// The group of the run.
+    /// Failure group of the original run.
     pub(crate) group: String,
-    /// Whether all its runs are simulated, as only the simulator showed the failure.
+    /// Whether shrinking uses the simulator, because the failure only occurred there.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) simulated: bool,
-    /// The command that makes the run again as it was.
+    /// Command that repeats the original run.
     pub(crate) command: String,
-    /// The folder of the run, to go on by hand.
+    /// Directory of the original run, needed to resume shrinking by hand.
     pub(crate) run: Option<String>,
-    /// The folder of the shrink.
+    /// Output directory of `squall shrink`.
     pub(crate) folder: String,
-    /// How often it was begun or went on.
+    /// Number of times shrinking was started or resumed.
     pub(crate) goes: u32,
-    /// All of them together.
+    /// Total time spent shrinking, over all sessions.
     pub(crate) took_ms: u64,
     pub(crate) runs: u32,
     pub(crate) end: End,
     pub(crate) small: Option<Small>,
-    /// Other violations that came up on the way.
+    /// Different violations found while shrinking.
     pub(crate) others: Vec<Other>,
 }
 
-/// Why it is no smaller.
+/// The reason why shrinking stopped.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum End {
-    /// Nothing more can be left out.
+    /// The plan cannot be reduced further.
     Finished,
-    /// The time or the runs for it were used up.
+    /// The time or run budget was exhausted.
     Spent,
-    /// A person ended the night.
+    /// The user interrupted the campaign.
     Interrupted,
-    /// The violation did not come again.
+    /// The violation did not reproduce.
     Gone,
-    /// It could not be done, for this reason.
+    /// Shrinking failed with this error message.
     Failed(String),
 }
 
-/// The smallest plan that failed.
+/// The smallest plan that reproduced the failure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Small {
-    /// The command that runs it.
+    /// Command that runs the plan.
     pub(crate) command: String,
-    /// Its file.
+    /// Path of the plan file.
     pub(crate) plan: String,
-    /// `1 fault, 3 nodes and 5 clients, in 3.0 s`.
+    /// Size of the plan, such as `1 fault, 3 nodes and 5 clients, lasting 3.0 s`.
     pub(crate) size: String,
-    /// `kill n2 at 1.5 s for 0.3 s`.
+    /// Description of each fault, such as `kill n2 at 1.5 s for 0.3 s`.
     pub(crate) faults: Vec<String>,
     pub(crate) lasts_ms: u64,
-    /// How often it failed in runs that were made for nothing else.
+    /// Reproduction rate, from runs made only to measure it.
     pub(crate) rate: Rate,
-    /// What the last run that failed shows, in one sentence.
+    /// One-sentence witness of the last failing run.
     pub(crate) witness: Option<String>,
-    /// The same of all its runs, without numbers.
+    /// Witnesses of all failing runs, with the numbers masked.
     pub(crate) shapes: BTreeSet<String>,
-    /// The last run that failed.
+    /// Directory of the last failing run.
     pub(crate) example: Option<String>,
 }
 
-/// Another violation than the one that was made smaller.
+/// A violation found while shrinking a different one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Other {
     pub(crate) group: String,
     pub(crate) seen: u32,
-    /// The folder of its first run.
+    /// Directory of the first run that had this violation.
     pub(crate) folder: Option<String>,
 }
 
 impl Shrink {
-    /// One that has not begun.
+    /// Creates the record of a shrink that has not started yet.
     pub(super) fn new(hit: &Record, folder: String) -> Shrink {
         Shrink {
             why: hit.why,
@@ -121,7 +121,7 @@ impl Shrink {
         }
     }
 
-    /// The same for a failure that only the simulator showed.
+    /// Creates the record of a pending shrink for a failure that only occurred in the simulator.
     pub(super) fn of_simulated(hit: &Hit) -> Shrink {
         let name = format!("simulated-{}", hit.number);
         Shrink {
@@ -141,7 +141,7 @@ impl Shrink {
         }
     }
 
-    /// Makes the folder of a simulated run: nobody has kept one.
+    /// Recreates the directory of the simulated run, since batches keep no run directories.
     fn fill(&self, store: &Store, run: &Path) -> Result<()> {
         let hits = store.batches.values().flat_map(|batch| &batch.hits);
         let hit = hits.into_iter().find(|hit| hit.number == self.number && hit.group == self.group);
@@ -149,7 +149,7 @@ impl Shrink {
         judging::of_simulated(run, &of_words(&hit.words)?).map(|folder| pack_run(&folder))
     }
 
-    /// Starts or goes on with the process that makes it smaller.
+    /// Spawns `squall shrink` to start or resume shrinking.
     pub(super) fn begin(&self, store: &Store, limit: Limit) -> Result<ChildRun> {
         let says = File::create(store.scratch_of_shrink().join("says.txt"));
         let run = store.root().join(self.run.as_deref().unwrap_or_default());
@@ -163,18 +163,18 @@ impl Shrink {
         ChildRun::shrink(words, says.context("cannot create the output file of `squall shrink`")?)
     }
 
-    /// One that cannot be begun.
+    /// Returns a copy that records `error` as the reason why shrinking could not start.
     pub(super) fn failed(&self, error: &anyhow::Error) -> Shrink {
         Shrink { end: End::Failed(format!("{error:#}")), ..self.clone() }
     }
 
-    /// The same after its process ended; `was_ended`: by a person.
+    /// Updates the record after the shrink process has exited, and packs its run directories.
     pub(super) fn ended(mut self, store: &Store, took: Duration, was_ended: bool) -> Shrink {
         self.goes += 1;
         self.took_ms += u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
         self.read(store.root(), &store.scratch_of_shrink(), was_ended);
         let folder = store.root().join(&self.folder);
-        // One that was killed left what it was running.
+        // A killed process leaves the directory of its current run behind.
         let _ = fs::remove_dir_all(folder.join("running"));
         let examples = self.small.iter().filter_map(|small| small.example.as_ref());
         let others = self.others.iter().filter_map(|other| other.folder.as_ref());
@@ -184,7 +184,7 @@ impl Shrink {
         self
     }
 
-    /// Removes the folders of runs, for space. The plans stay.
+    /// Deletes the run directories to free disk space, but keeps the plans.
     pub(super) fn drop_runs(&self, root: &Path) {
         for name in [EXAMPLE, OTHERS] {
             let _ = fs::remove_dir_all(root.join(&self.folder).join(name));
@@ -198,12 +198,13 @@ impl Shrink {
         (self.why, self.number)
     }
 
-    /// Whether there may be a smaller plan.
+    /// Returns whether shrinking stopped early, so that a smaller plan may exist.
     pub(crate) fn is_open(&self) -> bool {
         matches!(self.end, End::Spent | End::Interrupted)
     }
 
-    /// Enters what its process left below the folder of the night. What it said is in `said`.
+    /// Loads the shrink's result from the campaign directory `root`. If there is none, takes the
+    /// error message from the process output in `output_dir`.
     fn read(&mut self, root: &Path, said: &Path, was_ended: bool) {
         let folder = root.join(&self.folder);
         let Some((state, plan)) = shrink::read(&folder) else {
@@ -247,7 +248,7 @@ impl Shrink {
         });
     }
 
-    /// The same with all paths as a person may type them, who sees the folder of the night at `root`.
+    /// Prefixes all paths with the campaign directory `root`, so that the user can type them.
     pub(super) fn seen_from(mut self, root: &Path) -> Shrink {
         let typed = |name: &String| root.join(name).display().to_string();
         let there = |name: &String| Some(typed(name)).filter(|path| Path::new(path).is_dir());
@@ -259,7 +260,7 @@ impl Shrink {
         if let Some(small) = &mut self.small {
             small.plan = typed(&small.plan);
             small.example = small.example.as_ref().and_then(there);
-            // A program that the night was given is not part of a plan.
+            // Plans do not record the campaign's `--program`, so the command must repeat it.
             let program = self.command.split(' ').rfind(|word| word.starts_with("--program="));
             let program = program.map(|word| format!(" {word}")).unwrap_or_default();
             small.command = match self.simulated {
@@ -270,7 +271,7 @@ impl Shrink {
         self
     }
 
-    /// Names the smaller plan in the folder of the run that it was made from.
+    /// Writes `smaller.txt`, which describes the minimised plan, to the original run's directory.
     pub(super) fn note_in_run(&self, small: &Small) {
         let Some(run) = &self.run else { return };
         let lines = [&small.size].into_iter().chain(&small.faults).chain([&small.command]);
@@ -280,7 +281,7 @@ impl Shrink {
         }
     }
 
-    /// What a person should know of its end; nothing where it came to its end.
+    /// Explains why shrinking stopped early, or returns `None` if it finished.
     pub(super) fn how_far(&self) -> Option<String> {
         let flag = if self.simulated { " --simulator" } else { "" };
         let by_hand = self.run.as_ref().map(|run| {
@@ -314,7 +315,7 @@ mod tests {
     use super::super::store::tests::{night, record};
     use super::*;
 
-    /// What a process that ended has left.
+    /// Writes the files that an exited `squall shrink` leaves in `root`.
     fn leave(root: &Path, finished: bool, hits: u32) {
         let words = ["quorum", "--nodes=3", "--time=2s", "--faults=none", "--seed=1"];
         let plan = of_words(&words.map(str::to_owned)).unwrap();

@@ -1,5 +1,5 @@
-//! Which failure is made smaller next, and for how long: the first hit of each group, then each
-//! tenth, in at most a fifth of the night.
+//! Chooses which failure a campaign shrinks next, and with what budget. The first hit of each
+//! failure group is shrunk, then every tenth hit, in at most a fifth of the campaign's budget.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,22 +12,22 @@ use super::shrunk::Shrink;
 use super::store::{EXAMPLES_MAX, Store};
 use super::{Record, Why};
 
-/// The whole night is so many times as long as all shrinks together.
+/// Shrinking may use at most `1 / BUDGET_DIVISOR` of the campaign's budget.
 const SHARE: u32 = 5;
 
-/// With fewer runs nothing gets smaller: two must fail, some try less, and some measure the result.
+/// Fewest runs that can shrink a plan: two must fail, some try cuts, and some measure the result.
 const RUNS_MIN: u32 = 6;
 
-/// The same for a failure that is made smaller in the simulator.
+/// Longest shrink session in the simulator.
 const SIMULATED_GO: Duration = Duration::from_secs(60);
 
-/// After this time others have their turn.
+/// Longest shrink session, after which other failures get their turn.
 const GO_MAX: Duration = Duration::from_secs(20 * 60);
 
-/// How often one is gone on with.
+/// Maximum number of shrink sessions for one failure.
 const GOES_MAX: u32 = 4;
 
-/// How long a shrink may go on.
+/// The budget of one shrink session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Limit {
     Time(Duration),
@@ -35,7 +35,7 @@ pub(super) enum Limit {
 }
 
 impl Limit {
-    /// After this time it hangs: its last runs may take longer than it has.
+    /// Returns the time after which the shrink counts as hung. Its last runs may exceed the budget.
     pub(super) fn most(self, run_max: Duration) -> Duration {
         match self {
             Limit::Time(time) => time + 4 * run_max,
@@ -43,7 +43,7 @@ impl Limit {
         }
     }
 
-    /// As words of `squall shrink`.
+    /// Returns the budget as arguments of `squall shrink`.
     pub(super) fn words(self) -> Vec<String> {
         match self {
             Limit::Time(time) => vec![format!("--budget={}ms", time.as_millis().max(1))],
@@ -53,7 +53,7 @@ impl Limit {
 }
 
 impl Chooser<'_> {
-    /// The next shrink, if there is a failure for it and enough is left.
+    /// Returns the next shrink job, if a failure is waiting and enough budget remains.
     pub(super) fn smaller(&self, store: &Store, under_way: &UnderWay) -> Option<Job> {
         if under_way.is_shrinking {
             return None;
@@ -69,7 +69,7 @@ impl Chooser<'_> {
         })
     }
 
-    /// A failure that did not show on real processes, where they were tried.
+    /// Finds a simulated failure that did not reproduce on real processes, if those are in use.
     fn simulated(&self, store: &Store) -> Option<Shrink> {
         let runs = || store.records.values();
         let is_real = |group: &str| runs().any(|run| run.group.as_deref() == Some(group));
@@ -86,7 +86,7 @@ impl Chooser<'_> {
         hit.filter(|_| done < GROUPS_MAX).map(Shrink::of_simulated)
     }
 
-    /// Half of what is left, so that the next group has something as well.
+    /// Allots half of the remaining shrink budget, so that the next failure group gets some too.
     fn limit(&self, store: &Store, under_way: &UnderWay, hit: &Record) -> Option<Limit> {
         let shrinks = || store.shrinks.values();
         if let Some(budget) = self.options.budget {
@@ -105,8 +105,8 @@ impl Chooser<'_> {
     }
 }
 
-/// Hits that may be made smaller, with what is known of each. What had fewer turns comes first, and
-/// the first hit of a group before later ones.
+/// Returns the failed runs that are waiting to be shrunk, with their shrink records. Those with
+/// fewer sessions come first, and a group's first hit precedes later ones.
 fn waiting(store: &Store) -> Vec<(&Record, Shrink)> {
     let mut groups: BTreeMap<&str, Vec<&Record>> = BTreeMap::new();
     for run in store.records.values().filter(|run| run.is_of_use() && run.folder.is_some()) {
@@ -119,7 +119,7 @@ fn waiting(store: &Store) -> Vec<(&Record, Shrink)> {
         let is_first = !store.shrinks.values().any(|it| it.group == group && !it.simulated);
         for (place, hit) in kept.iter().copied().enumerate() {
             let known = store.shrinks.get(&(hit.why, hit.number));
-            // The store keeps a third folder for a tenth hit.
+            // The store keeps a third run directory for every tenth hit.
             let is_later = place >= EXAMPLES_MAX || hit.is_elsewhere(kept[..place].iter().copied());
             let is_new = if is_first { place == 0 } else { is_later };
             let shrink = match known {
@@ -133,7 +133,7 @@ fn waiting(store: &Store) -> Vec<(&Record, Shrink)> {
     waiting.into_iter().map(|(_, hit, shrink)| (hit, shrink)).collect()
 }
 
-/// Where the smaller plans of a run are, below the folder of the night.
+/// Returns the output directory for shrinking `hit`, relative to the campaign directory.
 fn shrink_folder(hit: &Record) -> String {
     format!("smaller/{:?}-{}", hit.why, hit.number).to_lowercase()
 }
@@ -155,7 +155,7 @@ mod tests {
         Options { systems, with, budget, runs, jobs: 2, seed: 7, share: Share::ALL, out }
     }
 
-    /// A night whose runs failed in these ways; each took 8 s.
+    /// Creates a campaign store with one failed run of 8 s for each entry of `groups`.
     fn store(root: &std::path::Path, groups: &[&str]) -> Store {
         let mut store = Store::open(root, night(0, 1), 1 << 30).unwrap();
         for (number, group) in (0..).zip(groups) {
@@ -166,8 +166,8 @@ mod tests {
         store
     }
 
-    /// What is made smaller one after the other, with the limits, where each uses all that it has
-    /// and ends in this way.
+    /// Returns the run numbers and budgets of successive shrinks, assuming that each uses its whole
+    /// budget and stops with `end`.
     fn play(options: &Options, store: &mut Store, end: &End) -> Vec<(u64, Limit)> {
         let tuning = Tuning::default();
         let chooser = Chooser::new(options, &tuning, None);

@@ -1,6 +1,7 @@
-//! The folder of a night: one line for each run, written before the next one is counted on, one for
-//! each hundred simulated runs, and the folders of runs that show something. It can be continued
-//! after any end.
+//! Stores a fuzzing campaign on disk, so that it can be resumed after any interruption.
+//!
+//! The directory holds one JSON line per run, synced before the campaign relies on it, one line per
+//! batch of a hundred simulated runs, and the directories of failed runs.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -21,61 +22,61 @@ use crate::codec;
 use crate::exit::usage;
 use crate::results::{self, LATEST};
 
-/// The lines of all runs.
+/// File with one JSON line per run.
 pub(super) const RECORDS: &str = "runs.jsonl";
-/// The lines of what was made smaller; the last one of a run counts.
+/// File of shrink results. The last line for a run supersedes earlier ones.
 pub(super) const SHRINKS: &str = "shrunk.jsonl";
-/// The lines of simulated runs.
+/// File with one JSON line per batch of simulated runs.
 pub(super) const BATCHES: &str = "simulated.jsonl";
-/// The failures of earlier nights.
+/// File of the failures known from earlier campaigns.
 pub(super) const KNOWN: &str = "known.jsonl";
-/// Where folders are made.
+/// Subdirectory for runs in progress.
 const RUNNING: &str = "running";
-/// What the night was asked for.
+/// File with the campaign's parameters.
 pub(super) const NIGHT: &str = "night.json";
 
-/// Runs of one group whose folders are kept: one to look at, one to compare.
+/// Run directories kept per failure group: one to inspect and one to compare it with.
 pub(super) const EXAMPLES_MAX: usize = 2;
 
-/// Format of a night's folder.
+/// Format version of a campaign directory.
 pub(super) const FORMAT: u32 = 1;
 
-/// What must be equal in all folders that are judged together.
+/// The parameters of a campaign, which must match in all shards that are evaluated together.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Night {
     pub(crate) squall_fuzz: u32,
     pub(crate) version: String,
     pub(crate) seed: u64,
     pub(crate) systems: Vec<String>,
-    /// Further words of every run.
+    /// Extra arguments passed to every run.
     #[serde(default)]
     pub(crate) with: Vec<String>,
     /// Whether all runs are simulated.
     #[serde(default)]
     pub(crate) simulated: bool,
-    /// Which of how many machines wrote this folder.
+    /// Index of the shard that wrote this directory, out of `of` shards.
     pub(crate) shard: u32,
     pub(crate) of: u32,
-    /// When and on what it began.
+    /// Start time and tested commit.
     #[serde(flatten)]
     pub(crate) began: Began,
-    /// Whether this machine has done its part.
+    /// Whether this shard has finished.
     #[serde(default)]
     pub(crate) complete: bool,
 }
 
-/// When a night began, and the commit of the tested project, where a CI names it. Nights of releases
-/// before 0.2 say neither.
+/// The start time of a campaign and, if CI provides it, the commit of the tested project. Releases
+/// before 0.2 recorded neither.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Began {
-    /// Seconds since 1970.
+    /// Unix time in seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) began_s: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) commit: Option<String>,
 }
 
-/// Parts of one night begin at different times.
+/// Always equal, because the shards of one campaign start at different times.
 impl PartialEq for Began {
     fn eq(&self, _: &Began) -> bool {
         true
@@ -85,9 +86,9 @@ impl PartialEq for Began {
 impl Eq for Began {}
 
 impl Began {
-    /// Now.
+    /// Captures the current time, and the commit from the CI environment.
     pub(super) fn now() -> Began {
-        // GitHub and GitLab.
+        // These variables are set by GitHub Actions and GitLab CI.
         let commits = ["GITHUB_SHA", "CI_COMMIT_SHA"].map(|name| std::env::var(name).ok());
         Began {
             began_s: u64::try_from(chrono::Utc::now().timestamp()).ok(),
@@ -96,7 +97,7 @@ impl Began {
     }
 }
 
-/// The folder of one machine's part of a night.
+/// The on-disk state of one shard of a campaign.
 pub(crate) struct Store {
     root: PathBuf,
     pub(crate) night: Night,
@@ -105,15 +106,15 @@ pub(crate) struct Store {
     pub(crate) shrinks: BTreeMap<ShrinkId, Shrink>,
     seldom: Seldom,
     lines: File,
-    /// Most bytes of all files together.
+    /// Limit on the total size of the campaign directory.
     bytes_max: u64,
 }
 
 impl Store {
-    /// Opens the folder, and goes on with what is there if it is of the same night.
+    /// Opens the campaign directory, and resumes the campaign in it if the manifest matches.
     ///
     /// # Errors
-    /// If another night's runs are there, or it cannot be written.
+    /// Fails if the directory holds a different campaign or cannot be written.
     pub(crate) fn open(root: &Path, night: Night, bytes_max: u64) -> Result<Store> {
         fs::create_dir_all(root).with_context(|| format!("cannot create {}", root.display()))?;
         let mut night = night;
@@ -132,9 +133,9 @@ impl Store {
                 ));
             }
         }
-        // What was under way is run again, and must not find what it left.
+        // Interrupted runs are repeated and must not find their old files.
         let _ = fs::remove_dir_all(root.join(RUNNING));
-        // What was cut off is run again.
+        // A run whose line was truncated is repeated.
         let Lines { records, batches, shrinks, spoilt, .. } = read_lines(root)?;
         if let Some(place) = spoilt.first() {
             return Err(usage(
@@ -146,7 +147,7 @@ impl Store {
         let mut seldom = Seldom::default();
         seldom.recall(records.values(), batches.values());
         let lines = rewrite(root, records.values())?;
-        // A machine that lost its power may have written half a line.
+        // Rewrite the file, since a power failure may have left a partial line.
         let text: String = batches.values().map(line).collect();
         write_whole(&root.join(BATCHES), &text)?;
         let root = root.to_owned();
@@ -155,31 +156,31 @@ impl Store {
         Ok(store)
     }
 
-    /// Whether the search has met this group of failures.
+    /// Returns whether the search has already found a failure of this group.
     pub(crate) fn knows(&self, group: &str) -> bool {
         let mut found = self.records.values().filter(|record| record.why.finds());
         found.any(|record| record.group.as_deref() == Some(group))
             || self.batches.values().flat_map(|batch| &batch.hits).any(|hit| hit.group == group)
     }
 
-    /// The run that was repeated under this number: what failed, in whatever try.
+    /// Returns the failed attempt of run `number`, which reproduction attempts repeat.
     pub(super) fn first(&self, number: u64) -> Option<&Record> {
         let mut all = self.records.values().filter(|record| record.number == number);
         all.find(|record| record.why.finds() && record.group.is_some())
     }
 
-    /// What earlier nights had found when this one began.
+    /// Reads the failures that were already known when this campaign started.
     ///
     /// # Errors
-    /// If it cannot be read.
+    /// Fails if the files cannot be read.
     pub(super) fn known(&self) -> Result<Vec<Known>> {
         Ok(read_lines(&self.root)?.known)
     }
 
-    /// Keeps what earlier nights had found when this one began.
+    /// Saves the failures known from earlier campaigns, unless a list has been saved already.
     ///
     /// # Errors
-    /// If it cannot be written.
+    /// Fails if the file cannot be written.
     pub(super) fn remember(&self, known: &[Known]) -> Result<()> {
         let path = self.root.join(KNOWN);
         if path.exists() {
@@ -188,26 +189,26 @@ impl Store {
         write_whole(&path, &known.iter().map(line).collect::<String>())
     }
 
-    /// Where a run puts its folder until it is known what it is worth.
+    /// Returns the temporary directory of a run, used until its result decides whether to keep it.
     pub(crate) fn scratch(&self, id: RunId) -> PathBuf {
         let (why, number, attempt) = id;
         self.root.join(RUNNING).join(format!("{why:?}-{number}-{attempt}").to_lowercase())
     }
 
-    /// The same for a batch.
+    /// Returns the temporary directory of a batch of simulated runs.
     pub(crate) fn scratch_of_batch(&self, (task, number): BatchId) -> PathBuf {
         self.root.join(RUNNING).join(format!("simulated-{task:?}-{number}").to_lowercase())
     }
 
-    /// The same for what is made smaller: there is one at a time.
+    /// Returns the temporary directory for shrinking. Only one shrink runs at a time.
     pub(crate) fn scratch_of_shrink(&self) -> PathBuf {
         self.root.join(RUNNING).join("smaller")
     }
 
-    /// Enters simulated runs; returns how many abstract states were new.
+    /// Records a finished batch of simulated runs and removes its temporary directory.
     ///
     /// # Errors
-    /// If the line cannot be written.
+    /// Fails if the record cannot be written.
     pub(crate) fn enter_batch(&mut self, mut batch: Batch) -> Result<()> {
         self.seldom.enter_batch(&mut batch);
         let _ = fs::remove_dir_all(self.scratch_of_batch(batch.id()));
@@ -217,24 +218,24 @@ impl Store {
         Ok(())
     }
 
-    /// Enters a run that ended, and keeps its folder if it shows something new.
+    /// Records a finished run, and keeps its directory if it is needed as an example of a failure.
     ///
     /// # Errors
-    /// If the line cannot be written.
+    /// Fails if the record cannot be written.
     pub(crate) fn enter(&mut self, mut record: Record) -> Result<()> {
         self.seldom.enter(&mut record);
         let scratch = self.scratch(record.id());
         let same = |other: &&Record| other.group == record.group && other.folder.is_some();
-        // The canary fails like a store that is wrong, and must not take the place of one.
+        // The canary fails like a buggy store, but must not displace the example of a real failure.
         let shows = record.is_of_use() && (record.group.is_some() || record.verdict.is_none());
-        // One more waits to be made smaller.
+        // Keep one extra directory for a run that is going to be shrunk.
         let examples_max = EXAMPLES_MAX + usize::from(self.deserves_a_look(&record));
         if shows && self.records.values().filter(same).count() < examples_max {
             keep::pack(&scratch);
             let name = format!("failures/{}", scratch.file_name().unwrap_or_default().display());
             record.folder = self.keep(&scratch, &name).then_some(name);
         }
-        // What was kept is gone from there.
+        // A kept directory has already been moved out of the scratch location.
         let _ = fs::remove_dir_all(&scratch);
         self.lines
             .write_all(line(&record).as_bytes())
@@ -248,8 +249,8 @@ impl Store {
         Ok(())
     }
 
-    /// Whether it may be another bug than the hits before it: each tenth one, and the first one under
-    /// other faults.
+    /// Returns whether `record` may stem from a different bug than the earlier hits of its group:
+    /// true for every tenth hit, and for the first under different faults.
     fn deserves_a_look(&self, record: &Record) -> bool {
         let same = |other: &&Record| other.why.finds() && other.group == record.group;
         let before = || self.records.values().filter(same);
@@ -257,11 +258,10 @@ impl Store {
         record.group.is_some() && (is_tenth || record.is_elsewhere(before()))
     }
 
-    /// Enters what became of a run that was made smaller. The folder of a third example goes when
-    /// nothing more is to be done with it.
+    /// Records a shrink result. Deletes the directory of a third example once it is fully shrunk.
     ///
     /// # Errors
-    /// If the line cannot be written.
+    /// Fails if the record cannot be written.
     pub(crate) fn enter_shrink(&mut self, shrink: Shrink) -> Result<()> {
         let path = self.root.join(SHRINKS);
         append(&path, &line(&shrink))
@@ -279,12 +279,13 @@ impl Store {
         self.make_room()
     }
 
-    /// The folder of the night.
+    /// Returns the campaign directory.
     pub(super) fn root(&self) -> &Path {
         &self.root
     }
 
-    /// Removes folders of failed runs until all files fit: second examples first, then the largest.
+    /// Deletes run directories until the size limit is met: duplicate examples first, then the
+    /// largest.
     fn make_room(&mut self) -> Result<()> {
         let kept = self.records.values().filter_map(|record| {
             let name = record.folder.clone()?;
@@ -329,15 +330,15 @@ impl Store {
         moved.is_ok()
     }
 
-    /// Removes what runs left that did not end: they are run again when the night goes on.
+    /// Deletes the files of unfinished runs, which are repeated when the campaign resumes.
     pub(crate) fn leave(&self) {
         let _ = fs::remove_dir_all(self.root.join(RUNNING));
     }
 
-    /// Says that this machine has done its part.
+    /// Marks this shard as finished.
     ///
     /// # Errors
-    /// If that cannot be written.
+    /// Fails if the manifest cannot be written.
     pub(crate) fn complete(&mut self) -> Result<()> {
         self.night.complete = true;
         self.write_night()
@@ -349,10 +350,10 @@ impl Store {
     }
 }
 
-/// The run in a kept folder, as a person may name it.
+/// Returns the path that the user can pass to a command for the run saved in `kept`.
 pub(super) fn run_in(kept: &Path) -> String {
     let latest = kept.join(LATEST);
-    // One that never began left only what it said.
+    // A run that never started has no `latest` link, only its output.
     let run = if latest.exists() { latest } else { kept.to_owned() };
     run.display().to_string()
 }
@@ -365,7 +366,7 @@ fn line(line: &impl Serialize) -> String {
     codec::json(line) + "\n"
 }
 
-/// Replaces the lines of all runs, and opens them for more.
+/// Replaces the file of run records and reopens it for appending.
 fn rewrite<'a>(root: &Path, records: impl Iterator<Item = &'a Record>) -> Result<File> {
     let path = root.join(RECORDS);
     write_whole(&path, &records.map(line).collect::<String>())?;

@@ -1,4 +1,5 @@
-//! What the runs of each release of a system prove, real and simulated ones apart.
+//! Aggregates a campaign's runs per system release, with real and simulated runs kept separate, and
+//! bounds the violation rate of each.
 
 use std::collections::BTreeMap;
 
@@ -11,50 +12,50 @@ use super::seldom::unseen;
 use crate::options::plan::is_cluster_file;
 use crate::statistics::rate_at_most;
 
-/// The runs of one release of a system, real or simulated, that were drawn and not chosen.
+/// Statistics of the real or simulated runs of one system release. Only unguided random runs count.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub(crate) struct SystemRuns {
     pub(crate) system: String,
-    /// `raft 0.1.0`.
+    /// Name and version, such as `raft 0.1.0`.
     pub(crate) release: String,
     pub(crate) simulated: bool,
     pub(crate) valid: u32,
     pub(crate) invalid: u32,
     pub(crate) undecided: u32,
-    /// The largest rate of violations that fits to what was seen, at 95 %.
+    /// Upper bound of the violation rate at 95 % confidence.
     pub(crate) rate_at_most: f64,
-    /// The same if each undecided run hid a violation.
+    /// Upper bound of the violation rate if every inconclusive run hid a violation.
     pub(crate) rate_at_most_with_undecided: f64,
     /// Faults that took effect, by kind.
     pub(crate) faults: BTreeMap<String, u64>,
-    /// In how many runs each rare state was reached.
+    /// Number of runs that reached each rare state.
     pub(crate) rare: BTreeMap<String, u64>,
-    /// The share of abstract states, by how often they come, that no run has reached.
+    /// Good–Turing estimate of the probability mass of abstract states that no run has reached.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) unseen: Option<f64>,
 }
 
 impl SystemRuns {
-    /// All runs.
+    /// Returns the number of runs, whatever their verdict.
     pub(crate) fn all(&self) -> u32 {
         self.valid + self.invalid + self.undecided
     }
 }
 
-/// Whether the runs are simulated, the system, and its release.
+/// Grouping key: whether the runs are simulated, the system, and its release.
 type Key = (bool, String, String);
 
-/// The runs of one release, while they are added up.
+/// Accumulates the statistics of one release.
 #[derive(Default)]
 struct Sum<'a> {
     runs: SystemRuns,
-    /// In how many runs each abstract state was reached.
+    /// Number of runs that reached each abstract state.
     sights: BTreeMap<&'a str, u32>,
     n_sightings: u64,
 }
 
-/// One for each release of a system, and for real and simulated runs. Only runs that were drawn
-/// count.
+/// Returns statistics for each system release, separately for real and simulated runs. Only
+/// unguided random runs count.
 pub(super) fn systems<'a>(
     records: &[&'a Record],
     batches: impl Iterator<Item = &'a Batch>,
@@ -63,7 +64,7 @@ pub(super) fn systems<'a>(
     let mut all: BTreeMap<Key, Sum<'a>> = BTreeMap::new();
     for record in records.iter().filter(|record| record.is_sample()) {
         let release = match record.release.as_str() {
-            // Nobody knows the version of what a cluster file describes, unless it says so.
+            // The version of a cluster file's system is unknown unless the file reports it.
             "" if is_cluster_file(record.system()) => record.system().to_owned(),
             "" => format!("{} {version}", record.system()),
             release => release.to_owned(),

@@ -1,4 +1,4 @@
-//! The file of checks that a person writes.
+//! Parses and validates the TOML file that lists the checks of a release gate.
 
 use std::path::{Path, PathBuf};
 
@@ -14,84 +14,84 @@ use crate::release;
 use crate::statistics::runs_to_see;
 use crate::systems::SYSTEMS;
 
-/// Format of the file.
+/// Format version of the gate file.
 const FORMAT: u32 = 1;
 
-/// All checks of one file.
+/// The contents of a gate file.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Gate {
     squall_gate: u32,
-    /// Time after which no run begins.
+    /// Time budget, after which no new run starts.
     #[serde(default)]
     pub(crate) budget_minutes: Option<f64>,
-    /// What the checks show, if they are a demo.
+    /// Description of the bug, if the file is a demo.
     #[serde(default)]
     pub(crate) demo: Option<Demo>,
     #[serde(rename = "check")]
     pub(crate) checks: Vec<Check>,
 }
 
-/// A published bug that the checks find.
+/// Describes the published bug that a demo's checks reproduce.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Demo {
     /// The bug in one sentence.
     pub(crate) about: String,
-    /// Where it was published.
+    /// Reference to the published bug report.
     pub(crate) source: String,
-    /// How long it takes until all checks are played: `1 minute`.
+    /// Expected duration of all checks, such as `1 minute`.
     pub(crate) takes: String,
-    /// What the witness means, for somebody who does not know the database.
+    /// Explanation of the witness for readers who do not know the database.
     #[serde(default)]
     pub(crate) meaning: Option<String>,
-    /// A history of the find, which is judged where the release cannot be had.
+    /// Recorded history of the bug, checked instead if the release cannot be downloaded.
     #[serde(default)]
     pub(crate) recorded: Option<PathBuf>,
 }
 
-/// Some runs, and what is expected of them.
+/// One `[[check]]` table: a set of runs and their expected result.
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Check {
-    /// What it is about, in the summary.
+    /// Name of the check in the summary.
     pub(crate) name: String,
-    /// The words after `squall run`.
+    /// Arguments of `squall run`.
     #[serde(default)]
     pub(crate) run: String,
-    /// A plan file or a run folder whose plan is run again, in place of `run`.
+    /// Plan file or run directory whose plan is repeated, as an alternative to `run`.
     #[serde(default)]
     pub(crate) plan: Option<PathBuf>,
-    /// How often the bug showed that this plan once found: it decides how many runs there are.
+    /// Reproduction rate of the bug that the plan once found. Determines the number of runs.
     #[serde(default)]
     pub(crate) rate: Option<f64>,
-    /// How many, each with another seed.
+    /// Number of runs, each with a different seed.
     #[serde(default)]
     runs: Option<u32>,
     #[serde(default)]
     pub(crate) expect: Expected,
-    /// A folder in which programs are looked for first: that of the version to test.
+    /// Directory of the version under test, searched first for programs.
     #[serde(default)]
     pub(crate) programs: Option<PathBuf>,
     /// The program to test.
     #[serde(default)]
     pub(crate) program: Option<PathBuf>,
-    /// Another build of Squall that makes the runs, as one with planted bugs.
+    /// A different Squall binary to execute the runs, such as a build with planted bugs.
     #[serde(default)]
     pub(crate) squall: Option<PathBuf>,
-    /// The old program, beside which the new one is measured.
+    /// The old program, used as the baseline for the new one.
     #[serde(default)]
     pub(crate) against: Option<PathBuf>,
-    /// Longest outage, of reads or of writes.
+    /// Limit on the longest read or write outage.
     #[serde(default)]
     pub(crate) max_outage_ms: Option<f64>,
-    /// Slowest read of a hundred, during the storm.
+    /// Limit on the 99th percentile of read latency during the fault phase.
     #[serde(default)]
     pub(crate) max_read_p99_ms: Option<f64>,
-    /// Slowest write of a hundred, during the storm.
+    /// Limit on the 99th percentile of write latency during the fault phase.
     #[serde(default)]
     pub(crate) max_write_p99_ms: Option<f64>,
-    /// The same as multiples of what the old program takes.
+    /// Limit on the longest outage as a multiple of the old program's; likewise for p99 below.
     #[serde(default)]
     pub(crate) max_outage_ratio: Option<f64>,
     #[serde(default)]
@@ -100,62 +100,62 @@ pub(crate) struct Check {
     pub(crate) max_write_p99_ratio: Option<f64>,
 }
 
-/// What the runs of a check must come to.
+/// The verdict that a gate check expects from its runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Expected {
-    /// None of them breaks a promise.
+    /// No run has a violation.
     #[default]
     Valid,
-    /// One of them does: a bug that must be found, so that the other checks mean something.
+    /// Some run has a violation. Detecting a known bug shows that the other checks are meaningful.
     Invalid,
 }
 
 /// Which version a run tests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Arm {
-    /// The one that may ship.
+    /// The release candidate.
     New,
-    /// The one before: what it does by itself is no fault of the new one.
+    /// The previous version, a control whose own failures do not count against the candidate.
     Old,
 }
 
-/// Runs of a check that does not say how many.
+/// Number of runs of a check that sets neither `runs` nor `rate`.
 const RUNS_USUAL: u32 = 5;
 
-/// What the options of a check may name, beside faults.
+/// Returns the names of all fault profiles and systems, as candidates for typo suggestions.
 fn words() -> impl Iterator<Item = &'static str> {
     let profiles = PROFILES.iter().map(|profile| profile.name);
     profiles.chain(SYSTEMS.iter().map(|system| system.name))
 }
 
-/// Largest gate file.
+/// Maximum size of a gate file.
 const BYTES_MAX: u64 = 1 << 20;
 
-/// Most runs of one check.
+/// Maximum number of runs of one check.
 const RUNS_MAX: u32 = 1_000_000;
 
 impl Gate {
-    /// The text of a gate file.
+    /// Reads the text of a gate file.
     ///
     /// # Errors
-    /// One sentence, if it cannot be read, is too large, or is not UTF-8.
+    /// Returns a one-sentence message if the file is unreadable, too large or not UTF-8.
     pub(crate) fn text(path: &Path) -> Result<String, String> {
         read_text(path, BYTES_MAX)
     }
 
-    /// Reads a file whose checks are not played.
+    /// Parses a gate file without validating its checks, for callers that will not run them.
     ///
     /// # Errors
-    /// One line with the place of what is wrong.
+    /// Returns a one-line message with the location of the error.
     pub(crate) fn outline(text: &str) -> Result<Gate, String> {
         Written::toml(text).and_then(|written| written.read())
     }
 
-    /// Reads a file.
+    /// Parses and validates a gate file.
     ///
     /// # Errors
-    /// One line with the place of what is wrong, and the name of the check.
+    /// Returns a one-line message with the location of the error and the name of the check.
     pub(crate) fn from_toml(text: &str) -> Result<Gate, String> {
         let gate: Gate =
             Written::toml(text).and_then(|written| written.read()).map_err(|error| {
@@ -186,11 +186,11 @@ impl Gate {
 }
 
 impl Check {
-    /// Fetches the published releases that it names, so that no run waits for them. They stay in the
-    /// cache as long as this process runs.
+    /// Downloads the published releases that the check names, so that no run waits for them. They
+    /// stay cached for the lifetime of this process.
     ///
     /// # Errors
-    /// As [`release::open`].
+    /// Fails if [`release::open`] does.
     pub(crate) fn fetch(&self) -> anyhow::Result<()> {
         let named = self.program.iter().chain(&self.against);
         for word in named.filter(|word| release::looks_like_one(word)) {
@@ -199,19 +199,19 @@ impl Check {
         Ok(())
     }
 
-    /// How many runs there are of each version.
+    /// Returns the number of runs per version.
     pub(crate) fn runs(&self) -> u32 {
         let by_rate = self.rate.map(runs_to_see);
         self.runs.or(by_rate).unwrap_or(RUNS_USUAL)
     }
 
-    /// The old program, if runs of it are needed: to compare with, or to see that a restart alone
-    /// does no harm.
+    /// Returns the old program if it must be run too: as a baseline, or as a control which shows
+    /// that a restart alone is harmless.
     pub(crate) fn old(&self) -> Option<PathBuf> {
         self.against.clone().or_else(|| self.upgraded_from())
     }
 
-    /// Whether anything is measured beside the verdict.
+    /// Returns whether the check limits outages or latency.
     pub(crate) fn has_limits(&self) -> bool {
         let limits = [
             self.max_outage_ms,
@@ -224,18 +224,18 @@ impl Check {
         limits.iter().any(Option::is_some)
     }
 
-    /// The program that the nodes run before a rolling upgrade.
+    /// Returns the program that the nodes run before a rolling upgrade.
     pub(crate) fn upgraded_from(&self) -> Option<PathBuf> {
         let mut words = self.run.split_whitespace();
         let word = words.find(|word| word.starts_with("--upgrade-from"))?;
         word.split_once('=').map(|(_, path)| path).or_else(|| words.next()).map(PathBuf::from)
     }
 
-    /// The words of one run.
+    /// Returns the arguments of `squall run` for one run.
     pub(crate) fn words(&self, seed: u64, arm: Arm) -> Vec<String> {
         let mut words: Vec<String> = self.run.split_whitespace().map(str::to_owned).collect();
         if let Some(plan) = self.plan_file() {
-            // A new version is started as its cluster file says now.
+            // Start the new version from the current cluster file, not the copy in the plan.
             words.extend(read(&plan).ok().as_ref().and_then(cluster_file_of));
             words.push(format!("--plan={}", plan.display()));
         } else {
@@ -249,7 +249,7 @@ impl Check {
         words
     }
 
-    /// The plan to run again: a file, or that of a run folder.
+    /// Returns the plan file to repeat. If `plan` is a run directory, that is the plan saved in it.
     fn plan_file(&self) -> Option<PathBuf> {
         let plan = self.plan.as_ref()?;
         let kept = ["replay.json", "plan.json"].map(|name| plan.join(name));
@@ -297,7 +297,7 @@ impl Check {
             }
             None => {
                 let words = self.words(1, Arm::New);
-                // A bug may be planted into the other build alone.
+                // The planted bug may exist only in the other Squall build.
                 let words = if self.squall.is_some() { without_bug(words) } else { words };
                 of_words(&words).map(|_| ()).map_err(|error| {
                     let error = format!("{error:#}");
@@ -316,7 +316,7 @@ fn is_file(path: &Path) -> Result<(), String> {
     }
 }
 
-/// The words without those that plant a bug.
+/// Removes the arguments that plant a bug.
 fn without_bug(words: Vec<String>) -> Vec<String> {
     let mut kept = Vec::new();
     let mut words = words.into_iter();

@@ -1,4 +1,5 @@
-//! What the runs of a check say.
+//! Evaluates the runs of a gate check against its expected verdict and its outage and latency
+//! limits.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -12,19 +13,19 @@ use crate::report::words::plural;
 use crate::statistics::{median_interval, rate_at_most};
 use crate::systems::program::Program;
 
-/// What a check came to.
+/// The outcome of a gate check or of one of its requirements, ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Outcome {
-    /// All is as expected.
+    /// The runs meet the expectation.
     Passed,
-    /// The runs do not say.
+    /// The runs are inconclusive.
     Unknown,
-    /// Something is not as expected.
+    /// The runs contradict the expectation.
     Failed,
 }
 
-/// One thing that a check asks, and what came of it.
+/// One requirement of a gate check, with its measurement and outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct Answer {
     pub(crate) asked: String,
@@ -37,7 +38,7 @@ impl Answer {
         Answer { asked: asked.into(), measured: measured.into(), outcome }
     }
 
-    /// Both in one sentence.
+    /// Formats the requirement and its measurement as one sentence.
     pub(crate) fn reason(&self) -> String {
         format!("{}: {}", self.asked, self.measured)
     }
@@ -48,16 +49,16 @@ impl Answer {
 pub(super) struct Runs {
     pub(super) new: Vec<Measured>,
     pub(super) old: Vec<Measured>,
-    /// A run folder of each version that broke its promise.
+    /// Directory of the first run with a violation, for each version.
     pub(super) examples: Vec<PathBuf>,
-    /// What the runs of the new version tested: one program, unless somebody replaced its file.
+    /// Programs that the new version's runs tested: only one, unless its file was replaced.
     pub(super) programs: BTreeSet<Program>,
-    /// After how many runs the time was over.
+    /// Number of runs completed when the time budget ran out, if it did.
     pub(super) cut: Option<u32>,
 }
 
 impl Runs {
-    /// Enters a run, and keeps its folder in mind if it is the first one that shows a violation.
+    /// Records a run, and remembers its directory if it is its version's first with a violation.
     pub(super) fn take(&mut self, arm: Arm, measured: Measured, folder: &Path) {
         let runs = if arm == Arm::New { &mut self.new } else { &mut self.old };
         let is_first = runs.iter().all(|run| run.violated != Some(true));
@@ -67,10 +68,10 @@ impl Runs {
         runs.push(measured);
     }
 
-    /// Whether the last two starts of a version that never got ready ended alike, so that no other
-    /// run would say more.
+    /// Returns whether a version never started and its last two errors match, so that further runs
+    /// would add no information.
     pub(super) fn starts_are_alike(&self) -> bool {
-        // Addresses, ports and process numbers differ from run to run.
+        // Ignore digits, since addresses, ports and PIDs differ between runs.
         let said = |run: &Measured| {
             let words = run.unstarted.as_deref().unwrap_or_default();
             words.replace(|letter: char| letter.is_ascii_digit(), "")
@@ -81,23 +82,23 @@ impl Runs {
         })
     }
 
-    /// Whether the new version broke its promise.
+    /// Returns whether any run of the new version had a violation.
     pub(super) fn is_found(&self) -> bool {
         self.new.iter().any(|run| run.violated == Some(true))
     }
 }
 
-/// With fewer pairs, no interval of their median holds at 95 %.
+/// Fewest pairs of runs that give a 95 % confidence interval for the median ratio.
 const PAIRS_MIN: u32 = 6;
 
-/// The last words of a version of which no run got further than its start, if two in a row ended so.
+/// Returns the last startup error if there are at least two runs and none of them started.
 fn never_started(runs: &[Measured]) -> Option<&str> {
     let [.., before, last] = runs else { return None };
     before.unstarted.as_ref()?;
     runs.iter().all(|run| run.unstarted.is_some()).then_some(last.unstarted.as_deref())?
 }
 
-/// One figure of a run, if it was measured.
+/// Extracts one metric from a run, if it was measured.
 type Figure = fn(&Measured) -> Option<f64>;
 
 const FIGURES: [(&str, Figure); 3] = [
@@ -106,19 +107,19 @@ const FIGURES: [(&str, Figure); 3] = [
     ("write p99", |run| run.write.map(|it| it.p99_ms)),
 ];
 
-/// The same for ratios. Shorter outages cannot be told from slow answers, and count as equal.
+/// Metrics for ratio limits. Outages too short to tell from slow responses count as equal.
 const RATIO_FIGURES: [(&str, Figure); 3] = [
     ("outage", |run| Some(run.worst_outage_ms()?.max(SLOW_ANSWER_MS as f64))),
     FIGURES[1],
     FIGURES[2],
 ];
 
-/// The outcome, the worst of all that was asked, with each answer.
+/// Evaluates every requirement of `check`, and returns the worst outcome with all results.
 pub(super) fn judge(check: &Check, runs: &Runs) -> (Outcome, Vec<Answer>) {
     let mut all = vec![safety(check, runs)];
     if check.upgraded_from().is_some() {
         let control = control(runs);
-        // What the old version does wrong by itself is no fault of the upgrade.
+        // A violation that also occurs with the old version alone is not blamed on the upgrade.
         if control.outcome == Outcome::Unknown {
             all[0].outcome = all[0].outcome.min(Outcome::Unknown);
         }
@@ -171,7 +172,7 @@ fn seen(check: &Check, runs: &Runs) -> (Outcome, String) {
     let all = runs.new.len();
     let count = |wanted| runs.new.iter().filter(|run| run.violated == wanted).count();
     let (broken, valid, undecided) = (count(Some(true)), count(Some(false)), count(None));
-    // What the runs themselves say of it.
+    // The first reason that a run gave for its verdict.
     let why = runs.new.iter().find_map(|run| run.reason.as_deref());
     let why = why.map(|why| format!(": {why}")).unwrap_or_default();
     if let Some(words) = never_started(&runs.new) {
@@ -186,7 +187,7 @@ fn seen(check: &Check, runs: &Runs) -> (Outcome, String) {
         }
         (Expected::Valid, 0, _) => {
             let most = rate_at_most(0, valid as u32) * 100.0;
-            // A few runs bound nothing that is worth saying.
+            // With only a few runs, the bound is too weak to report.
             let bound = (most < 50.0).then(|| {
                 format!("; with 95 % confidence, fewer than {most:.0} % of runs have a violation")
             });
@@ -200,8 +201,8 @@ fn seen(check: &Check, runs: &Runs) -> (Outcome, String) {
     }
 }
 
-/// Whether the old version keeps its promise when it restarts as it does in an upgrade. If not, the
-/// upgrade says nothing of the new one.
+/// Checks that the old version has no violation under the restarts of an upgrade. Otherwise the
+/// upgrade runs are no evidence about the new version.
 fn control(runs: &Runs) -> Answer {
     let count = |wanted| runs.old.iter().filter(|run| run.violated == Some(wanted)).count();
     let (outcome, said) = match (count(true), count(false)) {
@@ -215,7 +216,7 @@ fn control(runs: &Runs) -> Answer {
     Answer::new(outcome, "control runs with only the old version", said)
 }
 
-/// Whether some nodes never changed their program, in each run that found nothing.
+/// Returns an inconclusive result if every run left some nodes un-upgraded and found no violation.
 fn unfinished(runs: &Runs) -> Option<Answer> {
     let is_partial = |run: &Measured| run.skipped > 0 && run.violated != Some(true);
     let is_whole = |run: &Measured| run.skipped == 0 || run.violated == Some(true);
@@ -226,7 +227,7 @@ fn unfinished(runs: &Runs) -> Option<Answer> {
         .then(|| Answer::new(Outcome::Unknown, "all nodes upgraded", why))
 }
 
-/// Whether all runs keep a limit, or all miss it.
+/// Checks an absolute limit: passes if all runs meet it, and fails if all runs exceed it.
 fn within(name: &str, limit_ms: f64, figures: Vec<f64>) -> Answer {
     let asked = format!("{name} at most {limit_ms:.0} ms");
     let (all, kept) = (figures.len(), figures.iter().filter(|&&it| it <= limit_ms).count());
@@ -247,7 +248,7 @@ fn within(name: &str, limit_ms: f64, figures: Vec<f64>) -> Answer {
     Answer::new(outcome, asked, said)
 }
 
-/// An interval wholly above a limit misses it, one wholly below keeps it.
+/// Passes an interval that lies entirely within `limit`, and fails one entirely above it.
 fn beside((from, to): (f64, f64), limit: f64) -> Outcome {
     match (from > limit, to <= limit) {
         (true, _) => Outcome::Failed,
@@ -256,7 +257,7 @@ fn beside((from, to): (f64, f64), limit: f64) -> Outcome {
     }
 }
 
-/// The same for the ratio of two versions, by pairs of runs with one seed.
+/// Checks a limit on the median ratio of new to old version, over pairs of runs with the same seed.
 fn relative(name: &str, limit: f64, figure: Figure, runs: &Runs, planned: u32) -> Answer {
     let asked = format!("{name} at most {limit:.2} times that of the old version");
     let pairs = runs.new.iter().zip(&runs.old);
@@ -268,7 +269,7 @@ fn relative(name: &str, limit: f64, figure: Figure, runs: &Runs, planned: u32) -
             Answer::new(beside((from, to), limit), asked, said)
         }
         None => {
-            // Some runs may have measured nothing.
+            // Some runs may have produced no measurement.
             let n_missing = PAIRS_MIN.saturating_sub(ratios.len() as u32);
             let said = format!(
                 "only {} of {planned} pairs of runs produced a measurement, too few for a ratio; \
@@ -349,7 +350,7 @@ mod tests {
         );
         let others = vec![unstarted("port taken"), unstarted("no licence")];
         assert!(!judged("valid", others).2, "the next run may say more");
-        // One that starts sometimes is not accused by this rule.
+        // A version that sometimes starts does not fail under this rule.
         let sometimes = [twice(), vec![run(Some(false), 1.0)]].concat();
         assert_eq!(judged("valid", sometimes).0, Outcome::Unknown);
         assert_eq!(judged("valid", vec![unstarted("x")]).0, Outcome::Unknown);

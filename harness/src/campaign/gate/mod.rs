@@ -1,9 +1,9 @@
-//! Whether a version may ship: a file of checks, each some runs with what is expected of them, and
-//! one verdict.
+//! Implements the release gate, which decides whether a version may ship. A gate file lists checks,
+//! each a set of runs with an expected result, and the gate combines them into one verdict.
 //!
-//! Limits are judged over runs, never over operations: equal runs differ by half in their 99th
-//! percentile. If an interval lies wholly below a limit, it holds; if it lies wholly above, it does
-//! not; anything between says nothing.
+//! Limits are evaluated over runs, never over operations, because the 99th percentile of identical
+//! runs varies by half. A limit passes if the measured interval lies entirely below it, fails if
+//! the interval lies entirely above it, and is inconclusive otherwise.
 
 mod file;
 mod judge;

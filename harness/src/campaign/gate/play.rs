@@ -1,4 +1,4 @@
-//! Plays the checks one after another.
+//! Runs the checks of a release gate one after another and collects their results.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,41 +16,41 @@ use crate::results::{self, LATEST, RunFolder};
 use crate::seed::derived_seed;
 use crate::systems::program::Program;
 
-/// A check with its outcome.
+/// The result of one gate check, with the measurements of its runs.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Checked {
     pub(crate) name: String,
     pub(crate) run: String,
-    /// What was tested.
+    /// The program under test.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) program: Option<Program>,
     pub(crate) outcome: Outcome,
-    /// Why, one sentence for each thing that was asked.
+    /// Explanation of the outcome, one sentence per requirement.
     pub(crate) reasons: Vec<String>,
-    /// The same in parts.
+    /// The structured form of `reasons`.
     pub(crate) answers: Vec<Answer>,
-    /// Runs that broke a promise, each with what happened.
+    /// Example runs that had a violation.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) examples: Vec<Example>,
     pub(crate) runs: Vec<Measured>,
-    /// The same runs of the old version, if it was asked to stand beside the new one.
+    /// The corresponding runs of the old version, if the check uses one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) old: Vec<Measured>,
 }
 
-/// A run to look at.
+/// An example run that had a violation.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Example {
-    /// Its folder.
+    /// Path of the run directory.
     pub(crate) run: PathBuf,
-    /// What happened, as a person would say it.
+    /// One-sentence description of the violation.
     pub(crate) sentence: String,
 }
 
 impl Example {
     fn of(run: &Path) -> Example {
         let folder = RunFolder::at(run);
-        // `latest` is another run once this one is made again.
+        // Use the real path, since `latest` changes when the run is repeated.
         let run = folder.typed();
         let sentence = Card::in_folder(&folder).map(|card| card.sentence).unwrap_or_default();
         Example { run, sentence }
@@ -58,7 +58,7 @@ impl Example {
 }
 
 impl Checked {
-    /// One that a person ended, or that had not begun by then.
+    /// Creates the result of a check that the user interrupted before it finished.
     fn not_made(check: &Check) -> Checked {
         Checked {
             name: check.name.clone(),
@@ -77,14 +77,14 @@ impl Checked {
     }
 }
 
-/// Plays all checks; whether a person ended it early.
+/// Runs all checks. Returns their results and whether the user interrupted the gate.
 ///
 /// # Errors
-/// If runs cannot be started.
+/// Fails if runs cannot be started.
 pub(crate) fn play(gate: &Gate, seed: u64, out: &Path) -> Result<(Vec<Checked>, bool)> {
     let mut pool = Pool::new()?;
     let began = Instant::now();
-    // A budget too long for a `Duration` never ends.
+    // A budget too long for a `Duration` counts as unlimited.
     let budget = gate
         .budget_minutes
         .and_then(|minutes| Duration::try_from_secs_f64(minutes.max(0.0) * 60.0).ok());
@@ -109,7 +109,7 @@ pub(crate) fn play(gate: &Gate, seed: u64, out: &Path) -> Result<(Vec<Checked>, 
     Ok((all, false))
 }
 
-/// Makes the runs of a check; none: a person interrupted them.
+/// Executes the runs of one check. Returns `None` if the user interrupted them.
 fn all_runs(
     check: &Check,
     seed: u64,
@@ -118,7 +118,7 @@ fn all_runs(
     is_over: &impl Fn() -> bool,
 ) -> Result<Option<Runs>> {
     let mut runs = Runs::default();
-    // A version that does not start gets a second chance.
+    // A version that fails to start gets a second attempt.
     for number in 0..check.runs().max(2) {
         if number == check.runs() && runs.new.iter().any(|run| run.unstarted.is_none()) {
             break;
@@ -127,7 +127,7 @@ fn all_runs(
             runs.cut = Some(number);
             break;
         }
-        // Side by side in time, and each first as often as the other: a machine drifts.
+        // Interleave the versions and alternate their order, to cancel drift in machine speed.
         let mut arms = vec![Arm::New];
         arms.extend(check.old().map(|_| Arm::Old));
         if number % 2 == 1 {
@@ -144,23 +144,23 @@ fn all_runs(
                 let _ = fs::remove_dir_all(&folder);
             }
         }
-        // A bug that must be found is found once.
+        // One detection of an expected bug is enough.
         let is_found = check.expect == Expected::Invalid && runs.is_found();
         if is_found || runs.starts_are_alike() {
             break;
         }
     }
-    // Empty unless it has an example.
+    // This only succeeds if no example run was kept in the directory.
     let _ = fs::remove_dir(out);
     Ok(Some(runs))
 }
 
-/// The program that the nodes of the last run in `out` were started from.
+/// Returns the program that the nodes of the latest run in `out` were started from.
 fn program_of(out: &Path) -> Option<Program> {
     Program::in_folder(results::open(Path::new(LATEST), out).ok()?.folder()?)
 }
 
-/// Makes one run; none: a person interrupted it.
+/// Executes and measures one run. Returns `None` if the user interrupted it.
 fn one_run(
     check: &Check,
     (seed, number): (u64, u32),
@@ -169,7 +169,7 @@ fn one_run(
     pool: &mut Pool<()>,
 ) -> Result<Option<Measured>> {
     let mut words = check.words(derived_seed(seed, number.into()), arm);
-    // What comes after the find only takes time, unless it is measured.
+    // Continuing after the violation wastes time, unless the check has limits to measure.
     if check.expect == Expected::Invalid && !check.has_limits() {
         words.push("--stop-on-violation".into());
     }

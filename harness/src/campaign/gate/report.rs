@@ -1,4 +1,4 @@
-//! Whether a version may ship: for people, for pull requests, and for the programs of a CI.
+//! Renders the results of a release gate as terminal text, Markdown, HTML and JUnit XML.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -27,7 +27,7 @@ fn word(outcome: Outcome) -> &'static str {
     }
 }
 
-/// The verdict in a sentence.
+/// Returns the gate's verdict as one sentence.
 fn headline(checks: &[Checked]) -> String {
     let count = |wanted| checks.iter().filter(|check| check.outcome == wanted).count();
     let (failed, unknown) = (count(Outcome::Failed), count(Outcome::Unknown));
@@ -47,7 +47,7 @@ fn headline(checks: &[Checked]) -> String {
     }
 }
 
-/// What was tested: one line for each program.
+/// Returns one line for each program under test.
 fn programs(checks: &[Checked]) -> Vec<String> {
     let all: BTreeSet<&Program> = sorting::set(checks.iter().filter_map(|it| it.program.as_ref()));
     let told = |program: &Program| {
@@ -59,13 +59,13 @@ fn programs(checks: &[Checked]) -> Vec<String> {
     all.into_iter().map(told).collect()
 }
 
-/// The warning to show if a debug build made any of the runs.
+/// Returns the warning to show if a debug build executed any of the runs.
 fn debug_warning(checks: &[Checked]) -> Option<&'static str> {
     let mut runs = checks.iter().flat_map(|check| &check.runs);
     runs.any(|run| run.debug_build).then_some(debug_build::WARNING)
 }
 
-/// The verdict, and a line for each check with its reasons.
+/// Renders the verdict, and each check with its reasons, as terminal text.
 pub(crate) fn text(checks: &[Checked]) -> String {
     let mut text = format!("{}\n", headline(checks));
     for program in programs(checks) {
@@ -86,7 +86,7 @@ pub(crate) fn text(checks: &[Checked]) -> String {
     text
 }
 
-/// The same for the summary of a pull request or a job.
+/// Renders the results as Markdown for a pull request or a CI job summary.
 pub(crate) fn markdown(checks: &[Checked]) -> String {
     let programs: String =
         programs(checks).iter().map(|it| format!("Program under test: `{it}`\n\n")).collect();
@@ -94,7 +94,7 @@ pub(crate) fn markdown(checks: &[Checked]) -> String {
         "## {}\n\n{programs}| check | result | details |\n|---|---|---|\n",
         headline(checks)
     );
-    // A bar would end the cell, and a tag would be one.
+    // Escape `|`, which would end the table cell, and `<`, which would start an HTML tag.
     let cell = |text: &str| shown(text).replace('|', "\\|").replace('<', "&lt;");
     for check in checks {
         let examples = check
@@ -110,8 +110,8 @@ pub(crate) fn markdown(checks: &[Checked]) -> String {
     text
 }
 
-/// The same in a browser, with the figures of each run. `how` says what was checked, `out` where the
-/// page will stand.
+/// Renders the results as an HTML page with the metrics of each run. `subject` names what was
+/// checked, and links are relative to `out`.
 pub(crate) fn page(checks: &[Checked], how: &str, out: &Path) -> String {
     let worst = checks.iter().map(|check| check.outcome).max().unwrap_or(Outcome::Unknown);
     let (sign, token, verdict) = match worst {
@@ -141,7 +141,7 @@ pub(crate) fn page(checks: &[Checked], how: &str, out: &Path) -> String {
     frame("squall gate", Kind::Still, &main)
 }
 
-/// What a check asked, what was measured, and the runs to look at.
+/// Renders a check's requirements, measurements and links to example runs.
 fn answers(check: &Checked, out: &Path) -> Markup {
     let pill = |outcome: Outcome| {
         let token = match outcome {
@@ -177,7 +177,7 @@ fn runs(check: &Checked) -> Markup {
             Some(_) => "never".into(),
             None => "-".into(),
         };
-        // A check that passes with a violation was made to find it.
+        // If the check passed despite a violation, the violation was expected.
         let is_wanted = run.violated == Some(true) && check.outcome == Outcome::Passed;
         let verdict = match run.violated {
             Some(true) if is_wanted => "violation, as expected",
@@ -203,10 +203,10 @@ fn runs(check: &Checked) -> Markup {
     )
 }
 
-/// One test case for each check. One that says nothing counts as an error, not as a failure.
+/// Renders JUnit XML with one test case per check. Inconclusive checks are errors, not failures.
 ///
 /// # Errors
-/// If the library cannot write XML.
+/// Fails if XML serialisation fails.
 pub(crate) fn junit(checks: &[Checked]) -> Result<String> {
     let mut suite = TestSuite::new("squall gate");
     for check in checks {

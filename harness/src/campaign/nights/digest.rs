@@ -1,4 +1,5 @@
-//! One night in a few lines: what it tested, how often, and what it found.
+//! Summarises one campaign for trend analysis: what it tested, how often, and which failures it
+//! found.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -15,84 +16,84 @@ use crate::results::coverage;
 use crate::results::group::identity;
 use crate::systems::cluster_file::Settings;
 
-/// A night, as short as its history needs it.
+/// The summary of a campaign that trend analysis needs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Digest {
-    /// Its folder, as seen from that of all nights; empty if they are the same.
+    /// Campaign directory relative to the archive root; empty if it is the root itself.
     pub(crate) folder: String,
-    /// When it began or, of earlier releases, when it ended, in seconds since 1970.
+    /// Start time in Unix seconds, or the end time for campaigns of earlier releases.
     pub(crate) at_s: u64,
-    /// Decided its runs, and tells whether two folders hold the same night.
+    /// Campaign seed, which also identifies directories that hold the same campaign.
     pub(crate) seed: u64,
     pub(crate) verdict: Verdict,
-    /// In a few words.
+    /// Short description of the result.
     pub(crate) headline: String,
-    /// Options of every run but the program: what came under others may not come under these.
+    /// Options of every run, except `--program`. A failure may depend on these options.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) with: Option<String>,
-    /// By system.
+    /// Run counts by system name.
     pub(crate) tested: BTreeMap<String, Tested>,
     pub(crate) found: Vec<Found>,
-    /// Repetitions that came out valid, by the hash of the failure that they repeat.
+    /// Number of valid reproduction attempts, by the hash of the failure they tried to reproduce.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) clean_again: BTreeMap<String, u32>,
 }
 
-/// The runs of one system.
+/// The runs of one system in a campaign.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tested {
-    /// What was tested: `etcd 3.5.0`.
+    /// Tested releases, such as `etcd 3.5.0`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) releases: BTreeSet<String>,
-    /// Valid runs that were drawn. One that broke another promise may have hidden this one.
+    /// Valid unguided runs. Invalid runs do not count, since one violation may mask another.
     pub(crate) valid: u32,
-    /// Processes of a hundred simulated runs of which most were valid.
+    /// Number of simulated batches (a hundred runs each) in which most runs were valid.
     #[serde(default)]
     pub(crate) simulated: u32,
 }
 
-/// A failure that a night has seen.
+/// A failure observed in one campaign.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Found {
-    /// What it is, whatever words a release has for it.
+    /// Identity of the failure, independent of how a release words its message.
     pub(crate) id: String,
-    /// Its names that night.
+    /// Names of the failure's groups in this campaign.
     pub(crate) names: BTreeSet<String>,
-    /// What happened, as a person would say it.
+    /// One-sentence description of the failure.
     pub(crate) sentence: String,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) releases: BTreeSet<String>,
-    /// Runs that were drawn and showed it.
+    /// Number of unguided runs that had the failure.
     pub(crate) hits: u32,
-    /// Processes of simulated runs that showed it.
+    /// Number of simulated batches that had the failure.
     #[serde(default)]
     pub(crate) simulated: u32,
-    /// How often repetitions showed it again.
+    /// Number of reproduction attempts and other targeted runs that had the failure.
     #[serde(default)]
     pub(crate) again: u32,
     pub(crate) example: Example,
 }
 
-/// How to see a failure.
+/// The command, run and plan with which to reproduce or inspect a failure.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Example {
-    /// The command that shows it again.
+    /// Command that reproduces the failure.
     pub(crate) command: String,
-    /// How often it came again: hits and runs.
+    /// Reproduction rate as `(hits, runs)`.
     pub(crate) came: (u32, u32),
-    /// A run that failed, as seen from the folder of all nights.
+    /// Directory of a failed run, relative to the archive root.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) run: Option<String>,
-    /// The smallest plan, and what it takes.
+    /// Path and size description of the minimised plan.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) plan: Option<(String, String)>,
 }
 
 impl Digest {
-    /// Reads the parts of one night; `root` is the folder of all nights.
+    /// Summarises the campaign whose shards are in `shard_dirs`. `root` is the archive root.
     ///
     /// # Errors
-    /// If one cannot be read, or a later release wrote it.
+    /// Fails if a shard is unreadable or was written by a later release.
     pub(super) fn read(root: &Path, parts: &[PathBuf]) -> Result<Digest> {
         let (nights, lines) = read_all(parts)?;
         let all = (lines.records.values(), lines.batches.values());
@@ -198,7 +199,8 @@ impl Example {
         }
     }
 
-    /// The best one has a small plan and a run to look at, and comes again often.
+    /// Returns a sort key that prefers a minimised plan, then a kept run, then a high reproduction
+    /// rate.
     pub(super) fn rank(&self) -> (bool, bool, u32, bool) {
         let (came, tried) = self.came;
         let percent = (came * 100).checked_div(tried).unwrap_or(0);
@@ -206,8 +208,8 @@ impl Example {
     }
 }
 
-/// What the systems of a night are called in the names of its failures. A cluster file may have been
-/// typed from a folder that is not this one.
+/// Maps each system argument to the name that failure groups use for it. The path of a cluster file
+/// may be relative to another directory, so the file cannot always be read.
 struct Systems<'a>(BTreeMap<&'a str, &'a str>);
 
 impl<'a> Systems<'a> {
@@ -221,7 +223,7 @@ impl<'a> Systems<'a> {
 
     fn of_run(&self, record: &Record) -> String {
         let system = record.system();
-        // `mystore, build 2d051a78`, or `mystore (version 7)`.
+        // A release looks like `mystore, build 2d051a78` or `mystore (version 7)`.
         let told = record.release.split([',', ' ']).next().filter(|name| !name.is_empty());
         match self.0.get(system).copied().or(told) {
             Some(name) => name.to_owned(),
@@ -231,7 +233,7 @@ impl<'a> Systems<'a> {
     }
 }
 
-/// What was tested, as far as anybody knows.
+/// Describes the release that a run tested, if it is known.
 fn release(record: &Record, night: &Night) -> Option<String> {
     let commit = night.began.commit.as_deref().map(|commit| commit.get(..8).unwrap_or(commit));
     match (record.release.as_str(), commit) {
@@ -244,7 +246,7 @@ fn release(record: &Record, night: &Night) -> Option<String> {
     }
 }
 
-/// The hash of the failure that a run repeated.
+/// Returns the hash of the failure that a run tried to reproduce, if any.
 fn repeated(record: &Record, lines: &Lines) -> Option<String> {
     match record.why {
         Why::Corpus => {
@@ -260,7 +262,7 @@ fn repeated(record: &Record, lines: &Lines) -> Option<String> {
     }
 }
 
-/// The options of a night but the program, which is another one every night.
+/// Joins a campaign's options without `--program`, which differs in every campaign.
 fn settings(with: &[String]) -> String {
     let mut words = with.iter();
     let mut kept = Vec::new();
@@ -274,7 +276,7 @@ fn settings(with: &[String]) -> String {
     kept.join(" ")
 }
 
-/// A path as seen from a folder.
+/// Returns `path` relative to `root`, or unchanged if it is outside `root`.
 pub(super) fn below(root: &Path, path: &Path) -> String {
     path.strip_prefix(root).unwrap_or(path).display().to_string()
 }

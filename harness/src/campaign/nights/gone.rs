@@ -1,40 +1,40 @@
-//! When a failure counts as gone, although somebody looks every night.
+//! Decides with a sequential test when a failure counts as gone.
 //!
-//! A bug that comes in one run of a hundred stays away for whole nights. Whoever asks each night
-//! whether it is gone, and errs in one of twenty cases, is told so of nearly every living bug in
-//! time. So one chance of erring is shared out over all failures and all nights, for ever.
+//! A bug that occurs in one run of a hundred can be absent for whole campaigns. Repeating a test at
+//! the 5 % level after every campaign would eventually declare almost every live bug gone. A single
+//! error probability is therefore divided among all failures and all campaigns, past and future.
 //!
-//! The test needs no guess of the rate. Between two hits of a failure that comes at a constant rate
-//! lie gaps of random length. That the next gap is x times as long as the k gaps before it together
-//! has a chance of at most (1 + x)^-k, whatever the rate is: the gaps are geometric, and for
-//! exponential ones this is exact.
+//! The test needs no estimate of the failure rate. At a constant rate, the gaps between hits are
+//! geometrically distributed. Whatever the rate, the probability that the next gap is x times as
+//! long as the previous k gaps together is at most (1 + x)^-k. The bound is exact for exponential
+//! gaps.
 
-/// Chance that any living failure is ever called gone.
+/// Upper bound on the probability that any live failure is ever declared gone.
 const WRONG_MAX: f64 = 0.05;
 
-/// Clean nights without which nothing is gone: all runs of one night share a machine and a build.
+/// Clean campaigns required for a failure to be gone, since a campaign's runs share a machine and a
+/// build.
 pub(super) const NIGHTS_MIN: u32 = 2;
 
-/// How many times as long as before the search must have missed a failure whose own plan says that it
-/// is gone.
+/// Once a failure's own plan stops reproducing it, the search must also stay clean for this
+/// multiple of the runs over which the failure was observed.
 const TIMES_AS_LONG: u32 = 3;
 
-/// What was seen of a failure in one way: by runs that were drawn, by simulated ones, or by those that
-/// repeat it.
+/// Observations of a failure from one source: random runs, simulated runs or reproduction attempts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Stream {
-    /// Whether this way has ever shown it.
+    /// Whether this source has ever hit the failure.
     pub(super) has_hit: bool,
-    /// Hits after the first, which says nothing of a rate: without it, nobody would count.
+    /// Hits after the first, which only starts the observation and so is no evidence of the rate.
     pub(super) hits: u32,
-    /// Runs from the night of the first hit to that of the last.
+    /// Number of runs from the campaign of the first hit to that of the last.
     pub(super) runs: u32,
-    /// Clean runs of all nights since it was seen last.
+    /// Number of clean runs in all campaigns since the failure was last seen.
     pub(super) clean: u32,
 }
 
 impl Stream {
-    /// A night that showed the failure, in whatever way.
+    /// Records a campaign in which the failure occurred, whether in this source or another.
     pub(super) fn seen(&mut self, hits: u32, runs: u32) {
         let is_first = !self.has_hit && hits > 0;
         self.hits += hits - u32::from(is_first);
@@ -45,35 +45,38 @@ impl Stream {
         self.clean = 0;
     }
 
-    /// Clean runs that refute that it still comes, at this chance of erring; `None`: no number does.
+    /// Returns the clean runs needed to conclude, with error probability `alpha`, that the failure
+    /// is gone. Returns `None` if no number suffices.
     fn needed(&self, chance: f64) -> Option<u32> {
         let hits = f64::from(self.hits);
-        // Each hit begins a new test, and all of them together may err so often.
+        // Each hit starts a new test, so the error probability is divided among those tests.
         let chance = chance / (hits * (hits + 1.0));
         let times = chance.powf(-1.0 / hits) - 1.0;
         (self.hits > 0).then(|| (times * f64::from(self.runs)).ceil().min(1e9) as u32)
     }
 }
 
-/// What was seen of a failure since it appeared, or came back.
+/// Observations of a failure since it first appeared or last came back.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Life {
-    /// Its number among those of all failures, from 1.
+    /// One-based index of this episode among the episodes of all failures.
     pub(super) number: u32,
-    /// Nights that showed it, but not by runs that were drawn: each begins a new test, too.
+    /// Campaigns in which only targeted runs hit the failure. Each starts a new test too.
     pub(super) restarts: u32,
     pub(super) drawn: Stream,
     pub(super) simulated: Stream,
     pub(super) repeated: Stream,
-    /// Nights since it was seen last in which its system was tested as it was when it came.
+    /// Campaigns since the last hit that tested the same system with the same options.
     pub(super) clean_nights: u32,
 }
 
 impl Life {
-    /// Clean runs of the search that are still missing until it is gone; `None`: they cannot show it.
+    /// Returns the clean search runs still needed for the failure to be gone, or `None` if no
+    /// number suffices.
     pub(super) fn to_go(&self) -> Option<u32> {
         let (number, restarts) = (f64::from(self.number), f64::from(self.restarts));
-        // 1/(n(n+1)) over all n is 1. The plan of the failure has the other half.
+        // The terms 1/(n(n+1)) sum to 1. Half of the error probability goes to reproduction
+        // attempts.
         let chance =
             WRONG_MAX / (number * (number + 1.0)) / ((restarts + 1.0) * (restarts + 2.0)) / 2.0;
         let left = |stream: &Stream| Some(stream.needed(chance)?.saturating_sub(stream.clean));
@@ -93,7 +96,7 @@ impl Life {
         Some(if self.clean_nights < NIGHTS_MIN { least.max(1) } else { least })
     }
 
-    /// Whether it is gone.
+    /// Returns whether enough clean runs have followed to declare the failure gone.
     pub(super) fn is_over(&self) -> bool {
         self.to_go() == Some(0)
     }

@@ -1,4 +1,5 @@
-//! Each failure from night to night: since when, how often, and whether it is still there.
+//! Follows each failure across campaigns: when it appeared, how often it occurs, and whether it is
+//! gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,19 +11,19 @@ use super::gone::Life;
 use crate::results::coverage;
 use crate::statistics::wilson;
 
-/// What became of a failure, in the order in which people want to know it.
+/// The status of a failure after the latest campaign, ordered from most to least urgent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum State {
-    /// The last night was the first that showed it.
+    /// The failure first appeared in the latest campaign.
     New,
-    /// It was gone, and the last night showed it again.
+    /// The failure was gone and reappeared in the latest campaign.
     BackAgain,
-    /// Most nights show it.
+    /// Most campaigns hit the failure.
     Ongoing,
-    /// It is there, and most nights miss it.
+    /// The failure is not gone, but most campaigns miss it.
     Rare,
-    /// So many clean runs followed that it would have come again.
+    /// The failure would have recurred in this many clean runs if it still existed.
     Gone,
 }
 
@@ -41,18 +42,18 @@ impl State {
     }
 }
 
-/// A night that showed a failure, and what it tested.
+/// A campaign in which a failure occurred, and the releases affected.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Sight {
-    /// The number of the night, from 0.
+    /// Zero-based index of the campaign.
     pub(crate) night: usize,
-    /// Seconds since 1970.
+    /// Time of the campaign in Unix seconds.
     pub(crate) at_s: u64,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) releases: BTreeSet<String>,
 }
 
-/// The runs of a night that could have shown a failure, and those that did.
+/// The number of runs in one campaign that could have hit a failure, and the number that did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub(crate) struct Rate {
     pub(crate) night: usize,
@@ -60,48 +61,49 @@ pub(crate) struct Rate {
     pub(crate) runs: u32,
 }
 
-/// One failure over all nights.
+/// The history of one failure over all campaigns.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct Failure {
     pub(crate) id: String,
     pub(crate) state: State,
-    /// What happened, in one sentence.
+    /// One-sentence description of the failure.
     pub(crate) sentence: String,
     pub(crate) first: Sight,
     pub(crate) last: Sight,
-    /// Nights at whose end it was gone, and came back after.
+    /// Indices of the campaigns in which the failure reappeared after being gone.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) came_back: Vec<usize>,
-    /// Nights that showed it since it appeared, of those that tested it until it was seen last.
+    /// Campaigns that hit the failure and campaigns that tested for it, from its appearance to its
+    /// last hit.
     pub(crate) seen: (u32, u32),
-    /// How often runs that were drawn show it: since it appeared, until it was seen last.
+    /// Hits and total of unguided runs, from the failure's appearance to its last hit.
     pub(crate) rate: (u32, u32),
-    /// The interval of that rate at 95 %.
+    /// The 95 % Wilson confidence interval of `rate`.
     pub(crate) rate_interval: (f64, f64),
     pub(crate) over_time: Vec<Rate>,
-    /// Clean runs that are missing until it is gone.
+    /// Clean runs still needed to declare the failure gone.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) to_go: Option<u32>,
     pub(crate) example: Example,
     #[serde(skip)]
     life: Life,
-    /// Options of the nights that showed it.
+    /// Run options of the campaigns that hit the failure.
     #[serde(skip)]
     with: BTreeSet<Option<String>>,
-    /// The hashes by which plans name it.
+    /// Hashes that identify the failure in the file names of corpus plans.
     #[serde(skip)]
     hashes: BTreeSet<String>,
 }
 
-/// All failures of a folder of nights.
+/// The trends of all failures in a campaign archive.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct History {
-    /// What is new comes first.
+    /// Failures sorted by status, with new ones first.
     pub(crate) failures: Vec<Failure>,
 }
 
 impl History {
-    /// Of nights from the oldest to the newest.
+    /// Computes the trends from campaigns ordered oldest to newest.
     pub(crate) fn of(nights: &[Digest]) -> History {
         let mut failures: Vec<Failure> = Vec::new();
         let mut places: BTreeMap<String, usize> = BTreeMap::new();
@@ -127,7 +129,7 @@ impl History {
         History { failures }
     }
 
-    /// How many there are in this state.
+    /// Returns the number of failures with this status.
     pub(crate) fn count(&self, state: State) -> usize {
         self.failures.iter().filter(|failure| failure.state == state).count()
     }
@@ -155,7 +157,7 @@ impl Failure {
         }
     }
 
-    /// The system that it is a failure of.
+    /// Returns the name of the system in which the failure occurs.
     pub(crate) fn system(&self) -> &str {
         self.id.split(": ").next().unwrap_or_default()
     }
@@ -194,7 +196,7 @@ impl Failure {
 
     fn missed_by(&mut self, number: usize, night: &Digest) {
         if self.life.is_over() {
-            // It stays gone until it comes back.
+            // A failure stays gone until it is hit again.
             return self.draw(number, night);
         }
         let is_like_before =
@@ -224,7 +226,7 @@ impl Failure {
         self.hashes.iter().filter_map(|hash| night.clean_again.get(hash)).sum()
     }
 
-    /// Says what became of it by the last night.
+    /// Sets the status, remaining clean runs and rate interval as of the latest campaign.
     fn judge(&mut self, nights: &[Digest]) {
         let tests = |night: &Digest| night.tested.contains_key(self.system());
         let last = nights.iter().rposition(tests).unwrap_or(nights.len() - 1);

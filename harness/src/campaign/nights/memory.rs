@@ -1,4 +1,5 @@
-//! What earlier nights had found when one began, so that it can say first what is new.
+//! Collects the failures known before a campaign started, so that its report can list new ones
+//! first.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,18 +13,18 @@ use crate::campaign::fuzz::known::Known;
 use crate::campaign::fuzz::{read_known, read_night};
 use crate::results::group::identity;
 
-/// The failures that the corpus lists, and those of the nights that lie beside this one.
+/// The failures listed in the corpus or found by earlier campaigns in sibling directories.
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
     known: Vec<Known>,
     found: BTreeSet<String>,
-    /// Whether there are other nights beside this one.
+    /// Whether a sibling directory holds an earlier campaign.
     pub(crate) has_nights: bool,
 }
 
 impl Memory {
-    /// What was known before the night of these parts, whose judgement goes to `out`; `None` if there
-    /// is neither a corpus nor another night.
+    /// Loads the failures known before the campaign in `shard_dirs`, whose report goes to `out`.
+    /// Returns `None` if there is neither a corpus nor an earlier campaign.
     pub(crate) fn of(parts: &[PathBuf], out: Option<&Path>) -> Option<Memory> {
         let own = read_night(parts.first()?).ok()??;
         let seed = own.seed;
@@ -34,7 +35,7 @@ impl Memory {
         let absolute = |path: &Path| std::path::absolute(path).ok().and_then(|path| parent(&path));
         let roots: BTreeSet<PathBuf> =
             parts.iter().map(PathBuf::as_path).chain(out).filter_map(absolute).collect();
-        // One that cannot be read is for `squall report` to name.
+        // Skip unreadable campaigns here; `squall report` reports them.
         let beside = roots.iter().flat_map(|root| places(root, false).unwrap_or_default());
         let beside: Vec<Place> = beside.collect();
         let times = times(&beside);
@@ -49,13 +50,13 @@ impl Memory {
         is_there.then_some(memory)
     }
 
-    /// Whether one of them had found a failure of this name, in whatever words.
+    /// Returns whether the failure `name` was already known, even under different wording.
     pub(crate) fn knows(&self, name: &str) -> bool {
         self.found.contains(&identity(name)) || self.known.iter().any(|known| known.is(name))
     }
 }
 
-/// The names of all failures of a night, without reading more of it.
+/// Reads only the names of a campaign's failures.
 fn names(place: &Place) -> BTreeSet<String> {
     if place.is_summary {
         let told = Told::read(&place.folders[0]).ok().flatten();

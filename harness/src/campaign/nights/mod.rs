@@ -1,8 +1,8 @@
-//! What many nights say together: which failures are new, which go on, and which are gone.
+//! Tracks failures across fuzzing campaigns and classifies them as new, ongoing or gone.
 //!
-//! [`shelf`] finds the nights of a folder and keeps what it has read of them. [`digest`] is one night
-//! in a few lines. [`history`] follows each failure from night to night, and [`gone`] says when one
-//! is gone. [`text`] and [`page`] tell it.
+//! [`archive`] finds the campaigns in a directory and caches their summaries, which [`digest`]
+//! computes. [`history`] follows each failure from campaign to campaign, and [`absence`] decides
+//! when it counts as gone. [`text`] and [`page`] render the report.
 
 use std::path::Path;
 
@@ -27,14 +27,14 @@ pub(crate) use self::page::page;
 pub(crate) use self::shelf::Shelf;
 pub(crate) use self::text::text;
 
-/// Reads all nights in a folder and makes their page; `None` if the folder holds no night.
+/// Renders the trend page for the campaigns in `root`, or returns `None` if there are none.
 ///
 /// # Errors
-/// If one cannot be read, or a later release wrote it.
+/// Fails if a campaign is unreadable or was written by a later release.
 pub(crate) fn html(root: &Path) -> Result<Option<String>> {
     let Some(shelf) = Shelf::open(root)? else { return Ok(None) };
     let history = History::of(&shelf.nights);
-    // Where nothing can be written, all is read again.
+    // Without a writable cache, all campaigns are read again next time.
     if let Err(error) = shelf.keep(&history) {
         tracing::debug!(%error, "cannot cache the campaign summaries");
     }

@@ -1,4 +1,5 @@
-//! `nights.html`: each failure with its history, what is new first, and a link to each night.
+//! Renders `nights.html`, which shows the trend of each failure, new ones first, and links to each
+//! campaign.
 
 use std::path::Path;
 
@@ -15,17 +16,17 @@ use crate::report::svg::{Drawing, circle, line, n, path, text};
 use crate::report::words::{count, plural, shortened, shown};
 use crate::statistics::wilson;
 
-/// Failures that are told at length, and nights that are listed: the page stays small.
+/// Limits on the failures detailed and campaigns listed, which keep the page small.
 const FAILURES_MAX: usize = 40;
 const NIGHTS_MAX: usize = 200;
 
-/// Longest sentence, in characters.
+/// Maximum length of a failure description, in characters.
 const SENTENCE_MAX: usize = 300;
 
-/// Points of a picture. More nights than that share them.
+/// Maximum number of points in a chart. Beyond that, several campaigns share a point.
 const POINTS_MAX: usize = 60;
 
-/// The page of the nights in `root`, which it links to.
+/// Renders the trend page, with links relative to the archive directory `root`.
 pub(crate) fn page(root: &Path, nights: &[Digest], history: &History) -> String {
     let (told, rest) = history.failures.split_at(history.failures.len().min(FAILURES_MAX));
     let of = |state: State| told.iter().filter(move |failure| failure.state == state);
@@ -91,7 +92,7 @@ fn failure(root: &Path, nights: &[Digest], failure: &Failure) -> Markup {
     }
 }
 
-/// A point for each night with runs, and the interval in which its rate lies at 95 %.
+/// Draws a failure's rate in each campaign that had runs, with 95 % confidence intervals.
 fn over_time(failure: &Failure, nights: &[Digest]) -> Drawing {
     const LEFT: f64 = 48.0;
     const SIZE: (f64, f64) = (320.0, 80.0);
@@ -107,7 +108,7 @@ fn over_time(failure: &Failure, nights: &[Digest]) -> Drawing {
     }
     let n_points = nights.len().div_ceil(per_point);
     let x = |night: usize| LEFT + SIZE.0 * (night as f64 + 0.5) / n_points as f64;
-    // Rare failures would lie on the ground of an even scale.
+    // Use a square-root scale, since rare failures would sit on the axis of a linear one.
     let y = |share: f64| TOP + SIZE.1 * (1.0 - share.sqrt());
     let interval = |rate: &Rate| {
         let (from, to) = wilson(rate.hits, rate.runs);
@@ -134,7 +135,7 @@ fn over_time(failure: &Failure, nights: &[Digest]) -> Drawing {
     Drawing { width: LEFT + SIZE.0 + 10.0, height: TOP + SIZE.1 + 26.0, name, marks }
 }
 
-/// The newest nights first, each with what it saw first.
+/// Renders the table of campaigns, newest first, with the number of new failures in each.
 fn list(root: &Path, nights: &[Digest], history: &History) -> Markup {
     let row = |(number, night): (usize, &Digest)| {
         let folder = root.join(&night.folder);

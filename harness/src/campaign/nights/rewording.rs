@@ -1,4 +1,5 @@
-//! Failures that an earlier release stored keep their identity when the checker rewords its messages.
+//! Tests that failures stored by an earlier release keep their identity when the checker rewords
+//! its messages.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,7 +16,7 @@ use crate::sim::explore;
 /// The name under which release 0.2.0 stored the violations of a quorum store with R=1 and W=1.
 const STORED: &str = "quorum: linearizability: key … is not linearizable";
 
-/// The name that the checker gives to such a violation now.
+/// Returns the name that the current checker gives to the violation in [`STORED`].
 fn current_name() -> String {
     let run = "quorum --r 1 --w 1 --no-write-back --nodes 3 --time 2s --rate 200 --seed";
     let found = (1..10).find_map(|seed| {
@@ -25,7 +26,7 @@ fn current_name() -> String {
     found.expect("R=1 and W=1 are not linearizable")
 }
 
-/// Pairs of a stored name and a later name of the same failure.
+/// Returns pairs of a stored name and a later name of the same failure.
 fn rewordings() -> [(&'static str, String); 4] {
     [
         (STORED, current_name()),
@@ -59,7 +60,7 @@ fn campaign(root: &Path, seed: u64, (why, word): (&str, &str), group: &str) -> P
     folder
 }
 
-/// Whether the campaign's failure is new, and how many known failures the campaign did not see.
+/// Returns whether the campaign's failure is new, and how many known failures it did not hit.
 fn news(folder: PathBuf, known: &str) -> (Option<bool>, usize) {
     let line = json!({"name": known, "message": "", "hits": 15, "runs": 16, "clean": 0});
     fs::write(folder.join("known.jsonl"), format!("{line}\n")).unwrap();

@@ -1,5 +1,5 @@
-//! The nights of a folder, oldest first. What was read of one is kept in `nights.json` until its files
-//! change, so that a thousand nights are listed at once.
+//! Finds the campaigns in a directory and summarises them, oldest first. Each summary is cached in
+//! `nights.json` until the campaign's files change, so that a thousand campaigns list instantly.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -19,40 +19,40 @@ use crate::report::stdout;
 use crate::report::words::plural;
 use crate::results::stored;
 
-/// What was read, and what it came to.
+/// Cache file with the campaign summaries and the trends computed from them.
 const KEPT: &str = "nights.json";
 
-/// The field with its format.
+/// Name of the JSON field that holds the cache's format version.
 const FORMAT: &str = "squall_nights";
 
-/// The files that make a night; of one that `squall merge` has judged, there may be the last alone.
+/// The files of a campaign. The output of `squall merge` may contain only the last one.
 const FILES: [&str; 6] =
     ["night.json", "runs.jsonl", "simulated.jsonl", "shrunk.jsonl", "known.jsonl", SUMMARY];
 
-/// From so many nights on, reading them is announced.
+/// Number of uncached campaigns from which a progress note is printed.
 const MANY: usize = 20;
 
-/// Nights of one folder, read.
+/// The summaries of all campaigns in one directory.
 #[derive(Debug)]
 pub(crate) struct Shelf {
     root: PathBuf,
     pub(crate) nights: Vec<Digest>,
     stamps: Vec<Vec<Stamp>>,
-    /// Whether anything is new in them.
+    /// Whether the cache file is out of date.
     has_changed: bool,
 }
 
-/// Size and time of a file.
+/// A file's size in bytes and modification time in Unix nanoseconds.
 type Stamp = (u64, u64);
 
-/// `nights.json`, with the history for other programs.
+/// The contents of `nights.json` as written, including the trends for use by other tools.
 #[derive(Serialize)]
 struct Written<'a> {
     history: &'a History,
     nights: Vec<Kept<&'a Digest>>,
 }
 
-/// The part of it that is read again.
+/// The part of `nights.json` that is read back.
 #[derive(Deserialize)]
 struct Read {
     nights: Vec<Kept<Digest>>,
@@ -64,22 +64,23 @@ struct Kept<T> {
     night: T,
 }
 
-/// The folders of one night, each by one machine.
+/// The directories of one campaign, one per shard.
 pub(super) struct Place {
     pub(super) seed: u64,
     began: Began,
     pub(super) folders: Vec<PathBuf>,
-    /// Whether only the judgement is there.
+    /// Whether only `summary.json` is available.
     pub(super) is_summary: bool,
-    /// When its folder was written last.
+    /// Latest modification time of the manifests or the summary, in Unix seconds.
     changed_s: u64,
 }
 
 impl Shelf {
-    /// All nights in a folder, or below its folders; `None` if there are none.
+    /// Loads the campaigns in `root` and up to two levels below it, or returns `None` if there are
+    /// none.
     ///
     /// # Errors
-    /// If one cannot be read, or a later release wrote it.
+    /// Fails if a campaign is unreadable or was written by a later release.
     pub(crate) fn open(root: &Path) -> Result<Option<Shelf>> {
         let places = places(root, true)?;
         if places.is_empty() {
@@ -142,10 +143,10 @@ impl Shelf {
         self.stamps.push(stamps);
     }
 
-    /// Keeps what was read, with what it came to.
+    /// Writes the summaries and trends to `nights.json`, unless the file is up to date.
     ///
     /// # Errors
-    /// If the folder cannot be written.
+    /// Fails if the directory cannot be written.
     pub(crate) fn keep(&self, history: &History) -> Result<()> {
         let path = self.root.join(KEPT);
         if !self.has_changed && path.exists() {
@@ -161,14 +162,15 @@ impl Shelf {
     }
 }
 
-/// What was kept of the nights that were read before; `None` if nothing was.
+/// Reads the cached summaries, or returns `None` if the cache is missing or malformed.
 fn read_kept(path: &Path) -> Result<Option<Read>> {
     #[derive(Deserialize)]
     struct Format {
         squall_nights: u64,
     }
     let Ok(text) = fs::read(path) else { return Ok(None) };
-    // Megabytes of a thousand nights, which need no places for errors.
+    // Use `serde_json` directly: the file can be megabytes long, and error locations are not
+    // needed.
     let format = serde_json::from_slice(&text).map(|format: Format| format.squall_nights);
     if let Some(later) = format.ok().filter(|format| *format != 1) {
         return Err(usage(
@@ -182,11 +184,11 @@ fn read_kept(path: &Path) -> Result<Option<Read>> {
     Ok(serde_json::from_slice(&text).ok())
 }
 
-/// The nights of a folder: itself, its folders, or theirs if it `is_deep`. Parts of several machines are
-/// one night.
+/// Finds the campaigns in `root`, in its subdirectories and, if `is_deep`, one level further down.
+/// The shards of a campaign are grouped together.
 ///
 /// # Errors
-/// If one cannot be read, or a later release wrote it.
+/// Fails if a campaign is unreadable or was written by a later release.
 pub(super) fn places(root: &Path, is_deep: bool) -> Result<Vec<Place>> {
     let mut folders = vec![root.to_owned()];
     for child in folders_in(root) {
@@ -196,7 +198,7 @@ pub(super) fn places(root: &Path, is_deep: bool) -> Result<Vec<Place>> {
         folders.extend(below);
     }
     let mut places: Vec<Place> = Vec::new();
-    // Where the parts of each shared night are, with what they have in common.
+    // For each sharded campaign: its common manifest, its parent directory and its index.
     let mut shared: Vec<(Night, PathBuf, usize)> = Vec::new();
     let mut summaries = Vec::new();
     for folder in folders {
@@ -233,7 +235,7 @@ pub(super) fn places(root: &Path, is_deep: bool) -> Result<Vec<Place>> {
     Ok(places)
 }
 
-/// The folders in a folder, in the order of their names.
+/// Returns the subdirectories of `root`, sorted by name.
 fn folders_in(root: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(root).into_iter().flatten().flatten();
     let folders = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
@@ -242,14 +244,15 @@ fn folders_in(root: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// When each night was. One of an earlier release does not say it: then a date in the name of its
-/// folder counts, or else the time of its file, unless all files are as old as their copy.
+/// Returns the time of each campaign in Unix seconds. Earlier releases did not record it, so this
+/// falls back to a date in the directory name, then to the file's modification time. If those times
+/// look like the result of one copy, the campaigns are ordered by name instead.
 pub(super) fn times(places: &[Place]) -> Vec<u64> {
     let told = |place: &Place| place.began.began_s.or_else(|| dated(&place.folders[0]));
     let untold = || places.iter().filter(|place| told(place).is_none());
     let oldest = untold().map(|place| place.changed_s).min().unwrap_or(0);
     let newest = untold().map(|place| place.changed_s).max().unwrap_or(0);
-    // No night is that short.
+    // No campaign takes less than 10 s, so times this close together come from a copy.
     let is_copy = newest - oldest < 10 * untold().count() as u64;
     let mut by_name: Vec<&Path> = untold().map(|place| place.folders[0].as_path()).collect();
     by_name.light_sort_by_key(|path| numbered(path));
@@ -261,7 +264,7 @@ pub(super) fn times(places: &[Place]) -> Vec<u64> {
     places.iter().map(|place| told(place).unwrap_or_else(|| by_file(place))).collect()
 }
 
-/// The day in the name of a folder: `2026-12-24`, `night-20261224`.
+/// Parses the date in a directory name such as `2026-12-24` or `night-20261224`.
 fn dated(folder: &Path) -> Option<u64> {
     let name = folder.file_name()?.to_str()?;
     let digits: String = name.chars().filter(char::is_ascii_digit).collect();
@@ -271,7 +274,7 @@ fn dated(folder: &Path) -> Option<u64> {
     u64::try_from(noon.and_utc().timestamp()).ok()
 }
 
-/// A name with its numbers at one length, so that `night-9` stands before `night-10`.
+/// Zero-pads the numbers in a path, so that `night-9` sorts before `night-10`.
 fn numbered(folder: &Path) -> String {
     let mut name = String::new();
     let mut number = String::new();
@@ -293,7 +296,7 @@ fn stamps(folders: &[PathBuf]) -> Vec<Stamp> {
     folders.iter().flat_map(|folder| FILES.map(|name| stamp(&folder.join(name)))).collect()
 }
 
-/// Bytes and nanoseconds since 1970; zeros if the file is missing.
+/// Returns a file's size and modification time, or zeros if the file is missing.
 fn stamp(path: &Path) -> Stamp {
     let Ok(found) = fs::metadata(path) else { return (0, 0) };
     let changed = found.modified().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());

@@ -1,5 +1,5 @@
-//! Made-up nights of which the truth is known: failures come and go, differ in rate, and are worded
-//! anew by each release. What the history says of them is held against it.
+//! Tests the trend analysis against synthetic campaigns with a known ground truth, in which
+//! failures appear and disappear, differ in rate and are reworded by each release.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,11 +13,11 @@ use super::history::{Failure, History, State};
 const NIGHTS: usize = 60;
 const FAILURES: usize = 10;
 
-/// What is true of a failure.
+/// The ground truth about one synthetic failure.
 struct Truth {
-    /// Its names in three releases.
+    /// The failure's name in each of three releases.
     names: [String; 3],
-    /// Per run; each night it differs a little.
+    /// Probability per run, before the random variation between campaigns.
     rate: f64,
     is_there: [bool; NIGHTS],
 }
@@ -34,7 +34,7 @@ impl Truth {
         };
         let mut is_there = [number < 4; NIGHTS];
         if number >= 4 {
-            // One that goes, and one that comes back.
+            // These failures disappear again, and the last three come back later.
             let (begin, length) = (rng.random_range(0..20), rng.random_range(8..25));
             is_there[begin..begin + length].fill(true);
             if number >= 7 {
@@ -79,7 +79,7 @@ fn night(number: usize, truths: &[Truth], rng: &mut ChaCha8Rng) -> Digest {
     }
 }
 
-/// Whether the history called a failure gone that was there all the time.
+/// Returns whether the analysis declared a failure gone while it was still present.
 fn is_wrong(failure: &Failure, truth: &Truth) -> bool {
     let hits: Vec<usize> =
         failure.over_time.iter().filter(|it| it.hits > 0).map(|it| it.night).collect();
@@ -92,11 +92,11 @@ fn is_wrong(failure: &Failure, truth: &Truth) -> bool {
     wrongly_back || (failure.state == State::Gone && was_there(last, NIGHTS))
 }
 
-/// How often histories are wrong, and how often those states are found that hundreds of hits prove.
+/// Counts the wrong analyses, and how often a status with overwhelming evidence is recognised.
 #[derive(Default)]
 struct Score {
     wrong: u32,
-    /// Found, of all.
+    /// Cases recognised and cases in total, here and in the following fields.
     gone: (u32, u32),
     back: (u32, u32),
     ongoing: (u32, u32),
@@ -128,11 +128,12 @@ fn simulate(histories: u32, seed: u64) -> Score {
                 *found += u32::from(failure.state == state);
             };
             let is_always = truth.is_there.iter().all(|it| *it);
-            // What comes in each night of 50 runs, or in one of four nights.
+            // Score only clear cases: failures that hit every campaign of 50 runs, or one campaign
+            // in four.
             match (truth.rate, absent) {
                 (0.05.., 10..) => count(&mut score.gone, State::Gone),
                 (0.1.., 0) if is_always => count(&mut score.ongoing, State::Ongoing),
-                // One that was first seen near the end has not had many nights.
+                // A failure first seen near the end has too few campaigns to be classified as rare.
                 (..0.002, 0) if is_always && failure.first.night < NIGHTS / 2 => {
                     count(&mut score.rare, State::Rare);
                 }
@@ -174,7 +175,7 @@ fn a_living_failure_is_seldom_called_gone_and_states_are_right() {
     check(60);
 }
 
-/// The same a thousand times, as the bound of 5 % needs it.
+/// Checks accuracy over a thousand histories, enough to test the 5 % error bound.
 #[test]
 #[ignore = "nightly: a long sweep"]
 fn a_thousand_histories_of_sixty_nights_keep_the_bound() {

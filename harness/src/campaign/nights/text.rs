@@ -1,4 +1,4 @@
-//! The history of many nights for a terminal: one paragraph for each failure.
+//! Renders failure trends for the terminal, with one paragraph per failure.
 
 use std::fmt::Write;
 
@@ -6,7 +6,7 @@ use super::digest::Digest;
 use super::history::{Failure, History, Sight, State};
 use crate::report::words::{count, plural, shown, wrapped};
 
-/// The whole history.
+/// Renders the headline and the trend of every failure.
 pub(crate) fn text(nights: &[Digest], history: &History) -> String {
     let mut text = wrapped(&headline(nights, history), "", "");
     for failure in &history.failures {
@@ -17,13 +17,13 @@ pub(crate) fn text(nights: &[Digest], history: &History) -> String {
         for line in lines {
             text += &wrapped(&line, "  ", "    ");
         }
-        // A command is pasted whole.
+        // Do not wrap the command, so that it can be pasted.
         let _ = writeln!(text, "  reproduce: `{}`", shown(&failure.example.command));
     }
     text
 }
 
-/// `60 campaigns, 2026-10-26 to 2026-12-24: 1 new failure, 3 ongoing, 2 gone`.
+/// Returns a line like `60 campaigns, 2026-10-26 to 2026-12-24: 1 new failure, 3 ongoing, 2 gone`.
 pub(super) fn headline(nights: &[Digest], history: &History) -> String {
     let states = State::ALL.map(|state| (history.count(state), state));
     let mut states = states.into_iter().filter(|(number, _)| *number > 0);
@@ -43,7 +43,7 @@ pub(super) fn headline(nights: &[Digest], history: &History) -> String {
     format!("{}{days}: {said}", plural(nights.len() as u64, "campaign"))
 }
 
-/// Since when, how often, and what is missing until it is gone.
+/// Describes when and how often a failure occurred, and how many clean runs would confirm a fix.
 pub(super) fn facts(failure: &Failure) -> Vec<String> {
     let mut facts = Vec::new();
     let (first, last) = (sight(&failure.first), sight(&failure.last));
@@ -89,13 +89,13 @@ pub(super) fn facts(failure: &Failure) -> Vec<String> {
     facts
 }
 
-/// A share in percent, with a digit behind the point where it is small.
+/// Formats a rate in percent, with one decimal place below 10 %.
 fn share(rate: f64) -> String {
     let percent = rate * 100.0;
     if percent < 9.95 { format!("{percent:.1}") } else { format!("{percent:.0}") }
 }
 
-/// `2026-12-24 (etcd 3.5.0)`.
+/// Formats an occurrence like `2026-12-24 (etcd 3.5.0)`.
 fn sight(sight: &Sight) -> String {
     let releases: Vec<String> = sight.releases.iter().take(3).map(|it| shown(it)).collect();
     let releases =

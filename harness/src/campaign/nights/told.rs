@@ -1,4 +1,4 @@
-//! A night of which only the judgement is left, as `squall merge --out` writes it.
+//! Reads a campaign of which only the `summary.json` written by `squall merge --out` remains.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -13,13 +13,13 @@ use crate::codec;
 use crate::exit::usage;
 use crate::report::words::plural;
 
-/// Its file.
+/// File name of a campaign summary.
 pub(super) const SUMMARY: &str = "summary.json";
 
-/// The format that this release reads.
+/// The summary format version that this release reads.
 const FORMAT: u32 = 1;
 
-/// The part of `summary.json` that a history needs.
+/// The fields of `summary.json` that trend analysis needs.
 #[derive(Debug, Deserialize)]
 pub(super) struct Told {
     squall_fuzz: u32,
@@ -52,17 +52,17 @@ struct System {
 }
 
 impl Told {
-    /// That of a folder; `None` if there is none.
+    /// Reads the summary in `dir`, or returns `None` if there is none.
     ///
     /// # Errors
-    /// If a later release wrote it.
+    /// Fails if the file is unreadable, malformed or from a later release.
     pub(super) fn read(folder: &Path) -> Result<Option<Told>> {
         let path = folder.join(SUMMARY);
         let text = match fs::read_to_string(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             text => text.with_context(|| format!("cannot read {}", path.display()))?,
         };
-        // Other tools have files of this name.
+        // Other tools also write files named `summary.json`.
         if !text.contains("\"squall_fuzz\"") {
             return Ok(None);
         }
@@ -81,12 +81,12 @@ impl Told {
         codec::from_json(&text).map(Some).map_err(|error| refusal(error.to_string()))
     }
 
-    /// The names of its failures.
+    /// Returns the names of the campaign's failure groups.
     pub(super) fn names(self) -> impl Iterator<Item = String> {
         self.groups.into_iter().map(|group| group.name)
     }
 
-    /// The same as a night in a few lines. Paths stay as they were typed.
+    /// Converts the summary to a digest. Paths of example runs stay as the user typed them.
     pub(super) fn digest(self, root: &Path, folder: &Path) -> Digest {
         debug_assert_eq!(self.squall_fuzz, FORMAT, "others are refused");
         let mut digest = Digest {

@@ -1,9 +1,9 @@
-//! The plan of a run of which only the history is left: its settings, its faults with whom they
-//! hit, and its operations.
+//! Reconstructs a run's plan from its history alone: the settings, the faults with their targets,
+//! and the operations.
 //!
-//! Our own histories carry their settings as data, and the seed that their operations were drawn
-//! from. Older ones say their settings in words. Of a history of another tool the user says which
-//! system it was, and its operations are repeated one by one.
+//! Squall's histories store their settings as data, along with the seed that generated the
+//! operations. Older ones describe their settings in text. For a history from another tool, the
+//! user names the system, and the operations are replayed one by one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,22 +24,22 @@ use crate::plan::{Injection, MIXED, PLAN, Plan, Scripted, Timing, Word};
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// Most operations that are repeated one by one.
+/// Maximum number of operations replayed one by one.
 const SCRIPT_MAX: usize = 300_000;
 
-/// A plan made of a history.
+/// A plan reconstructed from a history.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Remembered {
     pub(crate) plan: Plan,
-    /// What of the history cannot be done again, one sentence each.
+    /// One sentence for each part of the history that cannot be replayed.
     pub(crate) left_out: Vec<String>,
 }
 
-/// The plan that makes the run of this history again. `words` are options of `squall run` that the
-/// user gives; they win over what the history says.
+/// Reconstructs the plan that replays `history`. `args` are the user's options for `squall run`,
+/// which override the settings in the history.
 ///
 /// # Errors
-/// A usage error, if nobody says which system it was.
+/// Returns a usage error if neither the history nor `args` names the system.
 pub(crate) fn remember(history: &History, words: &[String]) -> Result<Remembered> {
     let header = history.header.as_ref();
     let stored = header.and_then(|header| header.extra.get(PLAN)).filter(|_| words.is_empty());
@@ -52,7 +52,7 @@ pub(crate) fn remember(history: &History, words: &[String]) -> Result<Remembered
     let stored = stored.map(|settings| Plan::of_settings(settings.clone()));
     let mut plan = match stored {
         Some(Ok(plan)) => plan,
-        // Without a seed, say, its operations are still there.
+        // The settings are missing or unusable (no seed, for example), but the operations remain.
         unread => {
             let told = told(header, words);
             let told = told.map_err(|error| unread.and_then(Result::err).unwrap_or(error))?;
@@ -69,7 +69,7 @@ pub(crate) fn remember(history: &History, words: &[String]) -> Result<Remembered
     Ok(Remembered { plan, left_out })
 }
 
-/// The words of `squall run` that the history and the user say.
+/// Merges the settings in `header` with the user's `args` into arguments of `squall run`.
 fn told(header: Option<&Header>, words: &[String]) -> Result<Vec<String>> {
     let mut said = header.map(|header| in_words(&header.system)).unwrap_or_default();
     let names_system = words.first().is_some_and(|word| !word.starts_with('-'));
@@ -86,7 +86,7 @@ fn told(header: Option<&Header>, words: &[String]) -> Result<Vec<String>> {
     let given: BTreeSet<String> = sorting::set(words.iter().map(flag));
     said.retain(|word| !given.contains(&flag(word)));
     said.extend(words.iter().cloned());
-    // Operations are repeated one by one, if they are of one kind.
+    // Operations can be replayed one by one if they all belong to one model.
     let workload = header.and_then(|header| match &*header.workload {
         "" => None,
         MIXED => header.extra.get(MODEL).map_or(Some(MIXED), |model| model.as_str()),
@@ -96,7 +96,7 @@ fn told(header: Option<&Header>, words: &[String]) -> Result<Vec<String>> {
     let more = [
         ("--workload", Some(workload.unwrap_or(Kind::Register.name()).to_owned())),
         ("--seed", Some(seed.to_string())),
-        // Those of the history are entered afterwards.
+        // The history's own faults are added to the plan later.
         ("--faults", Some("none".to_owned())),
     ];
     let more = more.into_iter().filter(|(flag, _)| !given.contains(*flag));
@@ -104,8 +104,8 @@ fn told(header: Option<&Header>, words: &[String]) -> Result<Vec<String>> {
     Ok(said)
 }
 
-/// What a header says of its system, as words of `squall run`: `quorum N=3 R=1 W=1 no write-back, 5
-/// nodes` and its like.
+/// Converts a header's system description, such as `quorum N=3 R=1 W=1 no write-back, 5
+/// nodes`, to arguments of `squall run`.
 fn in_words(system: &str) -> Vec<String> {
     let Some(name) = system.split([' ', ',']).next().filter(|name| !name.is_empty()) else {
         return Vec::new();
@@ -136,7 +136,7 @@ fn in_words(system: &str) -> Vec<String> {
     words
 }
 
-/// The lengths of the phases, as they were.
+/// Recovers the duration of each phase from the history.
 fn timing(history: &History, timeline: &Timeline, began_ns: u64, usual: Timing) -> Timing {
     let phase = |name: &str| timeline.phase_began_ns(name);
     let last_ns = history.operations.iter().map(|operation| operation.invoked_ns).max();
@@ -158,7 +158,7 @@ fn timing(history: &History, timeline: &Timeline, began_ns: u64, usual: Timing) 
     }
 }
 
-/// The faults at the times at which they came into force, against those that they hit.
+/// Schedules the history's faults at the times when they took effect, against the same targets.
 fn schedule(plan: &mut Plan, timeline: &Timeline, began_ns: u64, left_out: &mut Vec<String>) {
     let end_ms = plan.timing.warm_up_ms + plan.timing.storm_ms;
     let again = |injected: &timeline::Injection| -> Option<Injection> {
@@ -203,7 +203,7 @@ fn schedule(plan: &mut Plan, timeline: &Timeline, began_ns: u64, left_out: &mut 
     plan.schedule = schedule;
 }
 
-/// The operations of the load, each by the client that did it then.
+/// Adds the recorded workload operations to the plan's script, each for its original client.
 fn script(
     plan: &mut Plan,
     history: &History,
@@ -256,8 +256,9 @@ fn script(
     plan.script = script;
 }
 
-/// Which client a process was. A client goes on as another process after an unknown outcome: in our
-/// histories `seats` later, in Jepsen's as many later as there were processes at first.
+/// Returns a function that maps a process ID to its client. After an indeterminate operation, a
+/// client continues as a new process. Its ID grows by the header's `seats` in Squall's histories,
+/// and by the initial number of processes in Jepsen's.
 fn clients(header: Option<&Header>, load: &[&Operation]) -> impl Fn(u64) -> Option<u32> {
     let seats = header.and_then(|header| {
         let seats = header.extra.get("seats")?.as_u64().filter(|seats| *seats > 0)?;
@@ -283,7 +284,7 @@ fn clients(header: Option<&Header>, load: &[&Operation]) -> impl Fn(u64) -> Opti
 
 type Meaning = (Word, Option<i64>, Option<i64>);
 
-/// What an operation did, if it is one that our clients can do.
+/// Returns an operation's function, value and expected value, if Squall's clients can replay it.
 fn word(history: &History, operation: &Operation) -> Option<Meaning> {
     let value = || match Held::of(history, operation.argument) {
         Held::Null => Some(None),

@@ -1,5 +1,5 @@
-//! What of a run is made again: its seed, its schedule as it came, or its faults at their events;
-//! and which of these brings its violation back most often.
+//! Builds the plan for each replay level (original seed, recorded schedule or event-triggered
+//! faults), and finds the level that reproduces a violation most often.
 
 use std::fmt;
 
@@ -21,10 +21,10 @@ use crate::run::faults::triggers::past;
 use crate::sim;
 use crate::statistics::wilson;
 
-/// Tries of each level before one is chosen.
+/// Maximum number of attempts per level before the best level is chosen.
 const TRIES: u32 = 10;
 
-/// Hits after which no further try is needed to choose.
+/// Number of reproductions at one level that ends the comparison early.
 const HITS: u32 = 3;
 
 /// What is made again.
@@ -68,10 +68,10 @@ impl fmt::Display for Level {
     }
 }
 
-/// The plan of one level, given the recorded one.
+/// Derives the plan for a replay level from the recorded plan.
 ///
 /// # Errors
-/// A usage error, if the run left too little for it.
+/// Returns a usage error if the run did not record enough for this level.
 pub(crate) fn plan(
     level: Level,
     recorded: &Plan,
@@ -97,7 +97,7 @@ pub(crate) fn plan(
     }
 }
 
-/// The recorded plan with faults that wait for events, in each way that differs.
+/// Returns every distinct variant of the recorded plan with event-triggered faults.
 pub(crate) fn all_triggered(
     recorded: &Plan,
     input: &Input,
@@ -111,7 +111,7 @@ pub(crate) fn all_triggered(
     Ok(plans)
 }
 
-/// The recorded plan with faults that wait for events.
+/// Returns the recorded plan with event-triggered faults, or `None` if that changes nothing.
 fn triggered(
     recorded: &Plan,
     input: &Input,
@@ -123,8 +123,8 @@ fn triggered(
     Ok(recorded.triggered(&history, &past, tail))
 }
 
-/// Tries all levels in turn, and gives the plan of the one that failed most often. Of equal ones it
-/// is the first. `None` if a person ended it.
+/// Tries all levels in turn and returns the one that reproduced the violation most often,
+/// preferring the earliest on a tie. Returns `None` if the user interrupted it.
 pub(crate) fn best(
     recorded: &Plan,
     input: &Input,
@@ -156,8 +156,8 @@ pub(crate) fn best(
     Ok(plans.into_iter().max_by_key(|(_, _, hits)| *hits).map(|(level, plan, _)| (level, plan)))
 }
 
-/// Simulates a plan with one seed after another: how often the violation comes, and the first seed
-/// that shows it, which shows it every time.
+/// Simulates `plan` with `runs` seeds, and prints the reproduction rate and the first seed that
+/// reproduces the violation deterministically. Returns the exit code.
 pub(crate) fn simulate(plan: &Plan, wanted: Option<&Broken>, runs: u32) -> Result<u8> {
     let (mut hits, mut first) = (0, None);
     for number in 0..runs {

@@ -1,4 +1,4 @@
-//! A run that is made again: from its folder or its history, by its times or by its events.
+//! Replays a run from its directory or its history, with faults triggered by time or by events.
 
 mod from_history;
 pub(crate) mod levels;

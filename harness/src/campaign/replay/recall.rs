@@ -1,4 +1,4 @@
-//! What is known of a run that is to be made again: its plan, its program and its violation.
+//! Loads the plan, program and violation of the original run that is being replayed.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -23,17 +23,17 @@ use crate::results::{Input, RunFolder};
 use crate::systems::SystemPlan;
 use crate::systems::program::Program;
 
-/// A run as its folder or its history tells of it.
+/// The run to replay, as loaded from its directory or its history.
 pub(crate) struct Recalled {
-    /// What makes it again, its faults on the nodes that they hit.
+    /// Plan that replays the run, with each fault aimed at its recorded targets.
     pub(crate) plan: Plan,
-    /// What cannot be made again, one sentence each.
+    /// One sentence for each part of the run that cannot be replayed.
     pub(crate) left_out: Vec<String>,
-    /// The program that it tested.
+    /// The program that the original run tested.
     then: Option<Program>,
 }
 
-/// The violation of a run.
+/// The violation that the original run reported.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Broken {
     pub(crate) rule: String,
@@ -41,7 +41,8 @@ pub(crate) struct Broken {
 }
 
 impl Recalled {
-    /// Reads the folder, or the history if `words` change the plan or there is none.
+    /// Loads the run's saved plan. Reconstructs it from the history if there is none or `args`
+    /// change it.
     pub(crate) fn of(input: &Input, history: &HistoryArgs, words: &[String]) -> Result<Recalled> {
         if let Some(folder) = input.folder().filter(|_| words.is_empty()) {
             let kept = [folder.replay(), folder.plan()].into_iter().filter(|plan| plan.exists());
@@ -66,7 +67,7 @@ impl Recalled {
         Ok(Recalled { plan: remembered.plan, left_out: remembered.left_out, then })
     }
 
-    /// The program that the user names now, or named then; `None` if it is the usual one.
+    /// Returns the program named in `args`, or else in the original run. `None` means the default.
     pub(crate) fn program_to_test(&self, args: &ProgramArgs) -> Result<Option<Program>> {
         let system = &self.plan.system;
         let now = args.of(system)?;
@@ -82,11 +83,11 @@ impl Recalled {
         }
     }
 
-    /// Says that the cluster file of the run has changed since. What a person mended there is what a
-    /// fix is tested with; the run is made again with what the file said then.
+    /// Reports whether the run's cluster file has changed since. If `is_fix`, the plan adopts the
+    /// current contents, which may hold the fix. Otherwise it keeps the original ones.
     ///
     /// # Errors
-    /// If a fix is to be tested, and the file cannot be read or does not fit to the run.
+    /// Fails if `is_fix` and the file is unreadable or incompatible with the run.
     pub(crate) fn heed_cluster_file(&mut self, is_fix: bool) -> Result<()> {
         let SystemPlan::ClusterFile(then) = &self.plan.system else { return Ok(()) };
         let Some(file) = then.file() else { return Ok(()) };
@@ -115,8 +116,8 @@ impl Recalled {
         Ok(())
     }
 
-    /// Says what is another here than in that run, and gives the words that name the program to
-    /// test, if it is not the usual one: what the user names now, or named then.
+    /// Reports how this machine and program differ from the original run's, and returns the
+    /// arguments that select the program to test (none for the default program).
     pub(crate) fn program(&self, args: &ProgramArgs, input: &Input) -> Result<Vec<OsString>> {
         let here = Machine::here();
         let there = input.folder().and_then(Machine::of_run);
@@ -139,13 +140,13 @@ impl Recalled {
     }
 }
 
-/// Whether a file holds a plan and not a history, as those of a corpus do.
+/// Returns whether the file holds a plan, as corpus files do, rather than a history.
 fn is_plan(path: &Path) -> bool {
     codec::read_file(path).is_ok_and(|text| Plan::from_json(&text).is_ok())
 }
 
 impl Broken {
-    /// What was broken then, if anything was.
+    /// Returns the first violation of the run, if it had one.
     pub(crate) fn in_run(input: &Input, history: &HistoryArgs) -> Result<Option<Broken>> {
         if let Some(left) = input.folder().and_then(Left::in_folder) {
             let first = left.violations().next();
@@ -166,12 +167,12 @@ impl Broken {
         Some(Broken { rule: broken.rule.clone(), message: broken.message.clone() })
     }
 
-    /// The same for a command that makes no sense without a violation.
+    /// Returns the first violation of the run, or a usage error if it had none.
     pub(crate) fn expected(input: &Input, history: &HistoryArgs) -> Result<Broken> {
         if let Some(broken) = Broken::in_run(input, history)? {
             return Ok(broken);
         }
-        // `latest` may be a repetition of the run that is meant.
+        // `latest` may point to a replay of the intended run, so suggest the newest invalid run.
         let is_broken = |run: &RunFolder| {
             Left::in_folder(run).is_some_and(|left| left.violations().next().is_some())
         };
@@ -182,7 +183,7 @@ impl Broken {
         Err(usage("this run has no violation", &hint))
     }
 
-    /// The group of failures that it belongs to.
+    /// Returns the name of the failure group that this violation belongs to.
     pub(crate) fn group(&self, plan: &Plan) -> String {
         group::name(plan.system.name(), &self.rule, &self.message)
     }

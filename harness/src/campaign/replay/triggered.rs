@@ -1,9 +1,9 @@
-//! The plan of a run with faults that wait for what came before them then: an election, an append,
-//! or the work of clients.
+//! Rewrites a recorded plan so that each fault waits for the event that preceded it in the original
+//! run: an election, a log append or a number of completed operations.
 //!
-//! A fault at a time hits a cluster wherever it is by that time. One that waits hits it in the same
-//! step of its protocol, in a run that is faster or slower. It also hits the same role: the node
-//! that led then may follow now.
+//! A timed fault hits the cluster in whatever state it has reached by then. An event-triggered
+//! fault hits the same protocol step even in a faster or slower run. It also targets the same role,
+//! since the original leader may be a follower in the replay.
 
 use std::collections::BTreeSet;
 
@@ -21,26 +21,26 @@ use crate::run::faults::triggers::past::Past;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// At which append a fault comes.
+/// Selects the log append that triggers a replayed fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tail {
-    /// Like the last one before it then: others had the leader's last entry, or had not.
+    /// An append like the last one before the original fault, on the leader or on a follower.
     AsBefore,
-    /// At one of the leader, before anybody else has the entry.
+    /// An append on the leader, before any other node has the entry.
     OfLeader,
-    /// The same, and where the system was asked to move its leader or members, the leader stops for
-    /// a while. That leaves more entries that only some nodes have.
+    /// Like `OnLeader`, but leadership transfers and membership changes become pauses of the
+    /// leader, which leave more entries partially replicated.
     Stalled,
 }
 
-/// How long a stalled leader stops at least, in milliseconds: two elections.
+/// Minimum pause of a stalled leader, long enough for two elections.
 const STALL_MS: u64 = 1_000;
 
-/// A fault waits for nothing that came longer before it: by then it was a matter of time.
+/// Longest gap between an event and a fault for the event to count as the fault's trigger.
 const WINDOW_NS: u64 = 100 * NS_PER_MS;
 
 impl Plan {
-    /// This plan, with each fault bound to what had happened before it in the run of that history;
+    /// Returns this plan with each fault triggered by the event that preceded it in `history`, or
     /// `None` if that changes nothing.
     pub(crate) fn triggered(&self, history: &History, past: &Past, tail: Tail) -> Option<Plan> {
         let timeline = Timeline::of(history);
@@ -50,7 +50,7 @@ impl Plan {
             let planned = plan.schedule[place].clone();
             let injected = timeline.injected().find(|injected| injected.id == planned.id);
             let is_of_system = planned.fault.mechanism() == Mechanism::System;
-            // What the system was asked to do has changed the roles by the time it is done.
+            // Use the time of the request, since the roles have changed by the time it completes.
             let began = injected.and_then(|injected| {
                 if is_of_system { injected.asked_ns } else { injected.applied_ns }
             });
@@ -67,7 +67,8 @@ impl Plan {
                 plan.schedule[place] = stalled;
                 continue;
             }
-            // The system does it in its own time, and keeps nobody at an event.
+            // The system handles an admin request at its own pace, so it cannot be tied to an
+            // event.
             let bound = if is_of_system {
                 planned.clone()
             } else {
@@ -77,7 +78,7 @@ impl Plan {
                 Injection { at_ms, when: Some(when), ..planned.clone() }
             };
             let aimed = moment.aim(&bound, &self.node_names()).unwrap_or_else(|| bound.clone());
-            // Not every fault can have every target.
+            // Not every fault supports every target, so use the first variant that is valid.
             for choice in [aimed, bound, planned] {
                 plan.schedule[place] = choice;
                 if plan.validate().is_ok() {
@@ -92,17 +93,17 @@ impl Plan {
     }
 }
 
-/// The moment at which a fault came.
+/// The moment at which a fault took effect in the original run.
 struct Moment<'a> {
     at_ns: u64,
-    /// When the load began.
+    /// Start time of the workload.
     began_ns: u64,
     past: &'a Past,
     tail: Tail,
 }
 
 impl Moment<'_> {
-    /// The last event before the fault, and a time at which it is the next one.
+    /// Returns the trigger for the last event before the fault, and the time at which to arm it.
     fn event(&self, injection: &Injection, history: &History) -> (When, u64) {
         let Moment { at_ns, .. } = *self;
         let any = |on| Nth { nth: 1, on };
@@ -112,7 +113,7 @@ impl Moment<'_> {
                 let armed_ns = elected_ns.saturating_sub(WINDOW_NS);
                 return (When::LeaderElected(any(None)), armed_ns);
             }
-            // Whether others had the last entry decides what a new leader knows of it.
+            // Whether followers had the last entry determines whether a new leader knows it.
             let of_all = self.tail == Tail::AsBefore;
             let nodes = self.past.keys().filter(|node| of_all || *node == leader);
             let appends =
@@ -133,13 +134,13 @@ impl Moment<'_> {
         (When::Operations { completed: completed as u64 }, self.began_ns)
     }
 
-    /// When this node last told of such an event.
+    /// Returns the time at which `node` last reported an event of this kind before the fault.
     fn last(&self, node: &str, wanted: Seen) -> Option<u64> {
         let told = self.past.get(node)?.iter().filter(|(time_ns, _)| *time_ns <= self.at_ns);
         told.rev().find(|(_, seen)| *seen == wanted).map(|(time_ns, _)| *time_ns)
     }
 
-    /// The node that was elected last, and when.
+    /// Returns the most recently elected leader and the time of its election.
     fn leader(&self) -> Option<(&str, u64)> {
         let elected = self.past.keys().filter_map(|node| {
             let elected_ns = self.last(node, Seen::Leads)?;
@@ -148,15 +149,15 @@ impl Moment<'_> {
         elected.max_by_key(|(_, elected_ns)| *elected_ns)
     }
 
-    /// The fault against whoever plays the role that its target played; `None` if it has no single
-    /// target, or nobody leads in this system.
+    /// Retargets the fault at the role that its original target had. Returns `None` if the fault
+    /// has no single target or the system has no leader.
     fn aim(&self, injection: &Injection, nodes: &[String]) -> Option<Injection> {
         let (leader, _) = self.leader()?;
         let [target] = &injection.struck.as_ref()?.nodes[..] else { return None };
         let role = if target == leader {
             json!("leader")
         } else {
-            // The same node, unless it leads now.
+            // Prefer the same node, unless it is the leader in the replay.
             let others = nodes.iter().filter(|node| *node != target);
             json!({ "follower": { "order": std::iter::once(target).chain(others).collect::<Vec<_>>() } })
         };
@@ -167,7 +168,7 @@ impl Moment<'_> {
     }
 }
 
-/// Gives a fault another target, whatever its kind is; whether it has one.
+/// Replaces the `target` field in the JSON of any kind of fault. Returns whether there was one.
 fn aim_at(fault: &mut Value, role: &Value) -> bool {
     let Some(fields) = fault.as_object_mut() else { return false };
     match fields.get_mut("target") {
@@ -188,7 +189,8 @@ mod tests {
 
     const MS: u64 = NS_PER_MS;
 
-    /// A plan with a kill of n2 and its history, whose load began at 1 s: n2 was elected at 2 s.
+    /// Builds a run that kills n2 at `kill_ms`. The workload starts at 1 s, and n2 is elected at 2
+    /// s.
     fn run(kill_ms: u64) -> (Plan, History, Past) {
         let mut plan = serde_json::to_value(plan_of(&["kill"])).expect("JSON");
         plan["system"] = json!({"raft": {}});

@@ -1,4 +1,4 @@
-//! What can be left out of a plan, and the plan without it.
+//! Enumerates the reductions (cuts) that shrinking can make to a plan, and applies them.
 
 use std::fmt;
 
@@ -10,44 +10,45 @@ use crate::codec;
 use crate::plan::{Plan, WorkloadPlan, node_names};
 use crate::systems::SystemPlan;
 
-/// Fewest clients that a workload takes.
+/// Minimum number of clients that a workload accepts.
 const CLIENTS_MIN: u32 = 3;
 
-/// Fewest nodes that still have a minority.
+/// Smallest cluster that still has a minority.
 const NODES_MIN: u32 = 3;
 
-/// A storm is not cut for less.
+/// Smallest amount of time worth cutting from the fault phase.
 const TAIL_MS_MIN: u64 = 500;
 
-/// Load that stays after the violation: the proof may end a little later in the next run.
+/// Workload time kept after the violation, since the witness may end slightly later in the next
+/// run.
 const MARGIN_MS: u64 = 500;
 
-/// Faults are not made shorter than that.
+/// Minimum duration to which a fault is shortened.
 const FAULT_MS_MIN: u64 = 200;
 
-/// One thing to leave out. Equal chances are tried in this order, so that faults of one kind go
-/// together.
+/// One reduction of a plan. Equally promising cuts are tried in this order, so that faults of the
+/// same kind are removed together.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Cut {
-    /// Everything after this time.
+    /// Ends the fault phase at this time.
     Until { at_ms: u64 },
-    /// One fault.
+    /// Removes one fault.
     Fault { kind: String, id: u64 },
-    /// One of several workloads.
+    /// Removes one workload from a mix.
     Workload(String),
-    /// Nodes above this number.
+    /// Reduces the cluster to this many nodes.
     Nodes(u32),
-    /// Clients above this number.
+    /// Reduces the workload to this many clients.
     Clients(u32),
-    /// All keys but those that are used one at a time.
+    /// Uses only one key at a time.
     KeysAtOnce,
-    /// The keys that stay for the whole storm.
+    /// Removes the keys that stay in use for the whole fault phase.
     LastingKeys,
-    /// All keys of a script but this one.
+    /// Removes the scripted operations on all keys except this one.
     OtherKeys(String),
-    /// The second half of a fault's time.
+    /// Halves the duration of a fault.
     Half { id: u64, for_ms: u64 },
-    /// The time before the first fault.
+    /// Removes the idle time before the first fault.
     Head,
 }
 
@@ -68,16 +69,17 @@ impl fmt::Display for Cut {
     }
 }
 
-/// What a failing run says of where to cut.
+/// Information from a failing run that suggests where to cut its plan.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Clue {
-    /// When the proof was complete, in milliseconds since the load began.
+    /// End of the witness, in milliseconds since the workload started.
     pub(crate) proved_ms: Option<u64>,
-    /// The object that was wrong.
+    /// Key on which the violation occurred.
     pub(crate) key: Option<String>,
 }
 
-/// The cuts that leave a valid plan. Lengths come last: most faults are gone by then.
+/// Returns the cuts that leave a valid plan. Cuts that shorten faults or the lead-in need
+/// `with_lengths`, since they are best tried after most faults have been removed.
 pub(crate) fn cuts(plan: &Plan, clue: &Clue, with_lengths: bool) -> Vec<Cut> {
     let fault = |injection: &crate::plan::Injection| Cut::Fault {
         kind: injection.fault.kind().to_owned(),
@@ -108,7 +110,8 @@ pub(crate) fn cuts(plan: &Plan, clue: &Clue, with_lengths: bool) -> Vec<Cut> {
     all
 }
 
-/// The end of the storm: after the proof, or after the last fault.
+/// Returns a cut that ends the fault phase after the witness or the last fault, whichever is
+/// earlier.
 fn until(plan: &Plan, clue: &Clue) -> Option<Cut> {
     let end_ms = plan.timing.warm_up_ms + plan.timing.storm_ms;
     let last_ms = plan.schedule.iter().map(|it| it.at_ms + it.for_ms).max();
@@ -120,7 +123,7 @@ fn until(plan: &Plan, clue: &Clue) -> Option<Cut> {
 
 fn fewer_nodes(plan: &Plan) -> Option<Cut> {
     let nodes = plan.system.nodes();
-    // Racks and the like say where each node is.
+    // A topology assigns each node a location, such as a rack, so its node count is fixed.
     let is_free = plan.topology.is_none() && plan.spares == 0;
     (is_free && nodes > NODES_MIN).then(|| Cut::Nodes((nodes - 2).max(NODES_MIN)))
 }
@@ -130,7 +133,7 @@ fn has_others(plan: &Plan, key: &str) -> bool {
     plan.script.iter().any(is_it) && !plan.script.iter().all(is_it)
 }
 
-/// The plan without several things, and those that could be left out together.
+/// Applies `cuts` in order, skipping invalid ones. Returns the smaller plan and the cuts applied.
 pub(crate) fn without_all(plan: &Plan, cuts: &[Cut]) -> (Plan, Vec<Cut>) {
     let mut done = Vec::new();
     let mut smaller = plan.clone();
@@ -143,7 +146,7 @@ pub(crate) fn without_all(plan: &Plan, cuts: &[Cut]) -> (Plan, Vec<Cut>) {
     (smaller, done)
 }
 
-/// The plan without one thing, if that is a plan.
+/// Applies one cut, or returns `None` if the result is not a valid plan.
 fn without(plan: &Plan, cut: &Cut) -> Option<Plan> {
     let mut plan = plan.clone();
     match cut {
@@ -187,7 +190,7 @@ fn end_at(plan: &mut Plan, end_ms: u64) {
     plan.script.retain(|scripted| scripted.at_us < plan.timing.total_ms() * 1_000);
 }
 
-/// Moves the faults to the beginning of the storm, which gets shorter by as much.
+/// Shifts the faults to the start of the fault phase, and shortens the phase by the same amount.
 fn begin_at_first(plan: &mut Plan) -> Option<()> {
     let first_ms = plan.schedule.iter().map(|injection| injection.at_ms).min()?;
     let quiet_ms = first_ms - plan.timing.warm_up_ms;
@@ -196,7 +199,7 @@ fn begin_at_first(plan: &mut Plan) -> Option<()> {
     Some(())
 }
 
-/// Takes the last nodes away. A fault that hit one of them looks for another by its role.
+/// Removes the highest-numbered nodes. A fault that targeted one picks a new target by role.
 fn keep_nodes(plan: &mut Plan, nodes: u32) -> Option<()> {
     match &mut plan.system {
         SystemPlan::Quorum(settings) => settings.nodes = nodes,
@@ -219,7 +222,7 @@ fn keep_nodes(plan: &mut Plan, nodes: u32) -> Option<()> {
     Some(())
 }
 
-/// Takes the nodes that are gone out of all lists of nodes in a fault, whatever its kind is.
+/// Removes nodes that are not in `names` from every node list in the JSON of a fault.
 fn forget_nodes(value: &mut Value, names: &[String]) {
     let is_gone = |it: &Value| {
         let number = it.as_str().and_then(|name| name.strip_prefix('n'));

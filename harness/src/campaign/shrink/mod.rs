@@ -1,9 +1,9 @@
-//! The smallest plan that still shows a violation: fewer faults, nodes, clients and keys, and less
-//! time.
+//! Shrinks a failing plan to the smallest one that still reproduces its violation, with fewer
+//! faults, nodes, clients and keys, and a shorter duration.
 //!
-//! The search is pure: it asks an [`Oracle`] whether a smaller plan still fails, and never runs
-//! anything. [`play`] answers with real runs and keeps each step, so an end at any time loses
-//! nothing.
+//! The search is pure: it asks a [`ShrinkOracle`] whether a smaller plan still fails, and runs
+//! nothing itself. [`shrink_run`] implements the oracle with real runs and saves each step, so an
+//! interruption loses no progress.
 
 mod cuts;
 mod play;
@@ -23,35 +23,35 @@ pub(crate) use self::store::{EXAMPLE, OTHERS, PLAN, Rate, read, wanted_in};
 
 use crate::plan::Plan;
 
-/// What answers whether a plan still fails.
+/// Tests whether a candidate plan still reproduces the violation.
 pub(crate) trait Oracle {
-    /// Runs a plan, once or a few times: what it showed, or `None` if there is no time for another run.
+    /// Runs `plan` one or more times. Returns `None` if the budget allows no further run.
     ///
     /// # Errors
-    /// If runs cannot be started.
+    /// Fails if runs cannot be started.
     fn ask(&mut self, plan: &Plan) -> Result<Option<Answer>>;
 
-    /// Keeps a smaller plan that has failed.
+    /// Saves a smaller plan that reproduced the violation.
     ///
     /// # Errors
-    /// If it cannot be written.
+    /// Fails if the plan cannot be written.
     fn keep(&mut self, plan: &Plan, left_out: &[Cut]) -> Result<()>;
 }
 
-/// What runs of one plan showed.
+/// The result of testing one candidate plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Answer {
-    /// The violation came, and says where to cut next.
+    /// The violation reproduced, with a hint about what to cut next.
     Hit(Clue),
-    /// It did not come in so many runs.
+    /// The violation did not reproduce in this many runs.
     Miss(u32),
 }
 
-/// Makes a plan smaller that failed `hits` times in `runs`. Returns whether the search came to its
-/// end, and the smallest plan that has failed.
+/// Shrinks a plan that failed `hits` times in `runs`. Returns whether the search finished, and the
+/// smallest plan that failed.
 ///
 /// # Errors
-/// Those of the oracle.
+/// Propagates the oracle's errors.
 pub(crate) fn shrink(
     mut plan: Plan,
     mut clue: Clue,
@@ -70,14 +70,15 @@ pub(crate) fn shrink(
                 }
                 Some(Answer::Hit(next)) => {
                     search.take(&left_out, true);
-                    // Else each hit would offer another end, a little later or earlier.
+                    // Update the hint only here, or every hit would offer a slightly different end
+                    // time.
                     if left_out.iter().any(|cut| matches!(cut, Cut::Until { .. })) {
                         clue = next;
                     }
                     oracle.keep(&smaller, &left_out)?;
                     plan = smaller;
                     search.offer(cuts(&plan, &clue, with_lengths));
-                    // A look at the new rate saves many runs if it has risen.
+                    // Measure the reproduction rate again, which saves many runs if it has risen.
                     match oracle.ask(&plan)? {
                         None => return Ok((false, plan)),
                         Some(Answer::Miss(runs)) => search.take_whole(0, runs),

@@ -1,4 +1,4 @@
-//! Makes a run smaller with real runs.
+//! Drives the shrink search with real or simulated runs, within a budget of time and runs.
 
 use std::collections::VecDeque;
 use std::ffi::OsString;
@@ -18,71 +18,71 @@ use crate::report::stdout;
 use crate::results::RunFolder;
 use crate::results::left::witness;
 
-/// Hits after which the rate is known well enough to begin.
+/// Reproductions after which the rate is known well enough to start the search.
 const HITS_FIRST: u32 = 2;
 
-/// Runs before the first hits: fewer than two in so many are a rate below 5 %, at which a search
-/// takes too long.
+/// Runs allowed for the initial hits. Fewer than two hits mean a rate below 5 %, at which the
+/// search takes too long.
 const RUNS_FIRST: u32 = 40;
 
-/// Runs of each way to make its faults come again, before the next one is tried.
+/// Runs of each event-triggered variant of the plan before the next variant is tried.
 const RUNS_FEW: u32 = 6;
 
-/// How many times as many runs there may be in the simulator, where they take no time.
+/// Multiplier for run limits in the simulator, where runs are cheap.
 const SIMULATED_FACTOR: u32 = 25;
 
-/// Fresh runs of the result, from which its rate comes.
+/// Fresh runs of the minimised plan that measure its reproduction rate.
 const RUNS_LAST: u32 = 20;
 
-/// Fewest of them, where the time or the runs are few: at most a third goes there.
+/// Minimum number of final runs on a small budget, of which they otherwise get at most a third.
 const RUNS_LAST_MIN: u32 = 2;
 
-/// Between two lines that say how far it is.
+/// Interval between progress messages.
 const NEWS: Duration = Duration::from_secs(60);
 
-/// What is to be made smaller.
+/// The run to shrink, and the budget for shrinking it.
 pub(crate) struct Options {
-    /// The name of the run.
+    /// Name of the original run.
     pub(crate) run: String,
     pub(crate) plan: Plan,
-    /// The same plan with faults that wait for events in other ways, for a violation that seldom comes.
+    /// Variants of the plan with event-triggered faults, tried if the violation rarely reproduces.
     pub(crate) triggered: Vec<Plan>,
-    /// The group of failures that it belongs to.
+    /// Name of the failure group to reproduce.
     pub(crate) wanted: String,
     pub(crate) clue: Clue,
-    /// Further words of every run.
+    /// Extra arguments passed to every run.
     pub(crate) words: Vec<OsString>,
     /// Whether all runs are simulated.
     pub(crate) simulated: bool,
     pub(crate) to: PathBuf,
     pub(crate) budget: Duration,
-    /// Most runs, if not only the time counts.
+    /// Optional limit on the number of runs, in addition to the time budget.
     pub(crate) runs: Option<u32>,
-    /// Runs at once.
+    /// Number of concurrent runs.
     pub(crate) jobs: u32,
 }
 
-/// What came of it.
+/// The result of a shrink session.
 pub(crate) struct Shrunk {
     pub(crate) plan: Plan,
     pub(crate) state: State,
-    /// Where the plan is.
+    /// Path of the minimised plan.
     pub(crate) file: PathBuf,
-    /// The last run that failed.
+    /// Directory of the last run that reproduced the violation.
     pub(crate) example: Option<RunFolder>,
-    /// The words of `squall run` that name the program, if it is not the usual one.
+    /// Arguments of `squall run` that select the program, if it is not the default.
     pub(crate) words: Vec<OsString>,
     /// Whether all runs were simulated.
     pub(crate) simulated: bool,
-    /// Whether a person ended it early.
+    /// Whether the user interrupted shrinking.
     pub(crate) interrupted: bool,
     pub(crate) took: Duration,
 }
 
-/// Makes a run smaller, or goes on with it.
+/// Shrinks a run, resuming from any progress saved in the output directory.
 ///
 /// # Errors
-/// If runs cannot be started, or the folder cannot be written.
+/// Fails if runs cannot be started or the directory cannot be written.
 pub(crate) fn play(options: &Options) -> Result<Shrunk> {
     let (store, before) = Store::open(&options.to, &options.run, &options.wanted)?;
     let trials = Trials::new(&options.to, options.words.clone(), options.wanted.clone())?;
@@ -129,22 +129,21 @@ struct Player {
     trials: Trials,
     store: Store,
     budget: Duration,
-    /// Runs since it began or went on.
+    /// Number of runs in this session.
     runs: u32,
     runs_max: u32,
     jobs: u32,
-    /// How many times as many runs there may be as with real processes.
+    /// Multiplier for run limits; 1 for real processes.
     factor: u32,
     began: Instant,
     news_at: Duration,
-    /// How long the last runs took.
+    /// Durations of the most recent runs.
     lasted: VecDeque<Duration>,
     interrupted: bool,
 }
 
 impl Player {
-    /// Finds out how often the violation comes, and whether it comes more often if the faults wait
-    /// for events.
+    /// Measures the initial reproduction rate, and returns the plan variant that reproduces best.
     fn begin(&mut self, options: &Options) -> Result<Plan> {
         self.store.state.clue = options.clue.clone();
         let few = if options.triggered.is_empty() { RUNS_FIRST * self.factor } else { RUNS_FEW };
@@ -159,7 +158,7 @@ impl Player {
                  faults"
             ));
             let rate = self.measure(triggered, HITS_FIRST, RUNS_FEW)?;
-            // Equal hits in fewer runs are a higher rate.
+            // The same number of hits in fewer runs is a higher rate.
             if (rate.hits, best.1.runs) > (best.1.hits, rate.runs) {
                 best = (triggered.clone(), rate);
             }
@@ -178,7 +177,7 @@ impl Player {
         Ok(plan)
     }
 
-    /// Searches, and measures the result.
+    /// Runs the search, then measures the reproduction rate of the resulting plan.
     fn search(&mut self, mut plan: Plan) -> Result<Plan> {
         let before = self.store.state.before;
         if before.hits == 0 || self.interrupted {
@@ -196,11 +195,12 @@ impl Player {
         while !self.interrupted && self.store.state.after.runs < last {
             let rate = self.measure(&plan, u32::MAX, last)?;
             self.store.state.after = rate;
-            // Where the time is up after a few runs, they say nothing of the plan.
+            // If the budget ran out after a few runs, their misses are no evidence against the
+            // plan.
             if rate.hits > 0 || rate.runs < last || self.interrupted {
                 break;
             }
-            // It came once and hardly ever again: the step before is worth more.
+            // This plan failed once but hardly reproduces, so the previous step is more useful.
             let Some(larger) = self.store.take_back()? else { break };
             stdout::note(
                 "the smallest plan did not reproduce the violation; measuring the failure rate of \
@@ -212,10 +212,10 @@ impl Player {
         Ok(plan)
     }
 
-    /// Runs a plan until it failed so often, or so many runs are made.
+    /// Runs `plan` until it has failed `hits` times, `runs` runs are done or the budget is spent.
     fn measure(&mut self, plan: &Plan, hits: u32, runs: u32) -> Result<Rate> {
         let mut rate = Rate::default();
-        // Runs that prove nothing say nothing of the rate, but must end as well.
+        // Inconclusive runs do not count towards the rate, so bound the attempts separately.
         for tries in 0..2 * runs {
             let is_late = tries > 0 && self.began.elapsed() >= self.budget;
             let left = self.runs_max.saturating_sub(self.runs);
@@ -231,7 +231,7 @@ impl Player {
         Ok(rate)
     }
 
-    /// Some runs at once: what each showed, and where a hit says to cut next.
+    /// Executes `jobs` concurrent runs, and returns the outcome and shrink hint of each.
     fn run(&mut self, plan: &Plan, jobs: u32) -> Result<Option<Vec<(Seen, Clue)>>> {
         let began = Instant::now();
         let Some(trials) = self.trials.run_at_once(plan, jobs)? else {
@@ -247,7 +247,7 @@ impl Player {
         Ok(Some(seen))
     }
 
-    /// Keeps what a run showed.
+    /// Records the outcome of a run, and keeps its directory if it is a useful example.
     fn take(&mut self, trial: Trial) -> Result<(Seen, Clue)> {
         let Trial { seen, folder, last_words } = trial;
         let clue = folder.as_ref().map(Clue::of).unwrap_or_default();
@@ -274,7 +274,7 @@ impl Player {
         }
     }
 
-    /// Whether there is time for one more run before those that measure the result.
+    /// Returns whether the budget allows another search run, besides the final measurement.
     fn has_time(&self) -> bool {
         let lasted: Duration = self.lasted.iter().sum();
         let usual = lasted / u32::try_from(self.lasted.len().max(1)).unwrap_or(1);
@@ -308,7 +308,8 @@ impl Oracle for Player {
 }
 
 impl Clue {
-    /// What the folder of a failed run says; nothing where its proof has no operations.
+    /// Extracts the hint from a failed run's directory. The hint is empty if the witness has no
+    /// operations.
     pub(crate) fn of(folder: &RunFolder) -> Clue {
         let lines = |path: PathBuf| {
             let text = fs::read_to_string(path).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! What `squall shrink` says at its end.
+//! Renders the final report of `squall shrink`.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -7,7 +7,7 @@ use crate::campaign::shrink::Shrunk;
 use crate::plan::{Injection, Plan};
 use crate::report::words::{plural, shown};
 
-/// What the violation needs, how often it comes, and where all is.
+/// Renders the minimised plan, its reproduction rate and the locations of the result files.
 pub(crate) fn text(shrunk: &Shrunk, folder: &Path) -> String {
     let Shrunk { plan, state, .. } = shrunk;
     let mut text = String::new();
@@ -35,7 +35,7 @@ pub(crate) fn text(shrunk: &Shrunk, folder: &Path) -> String {
     text
 }
 
-/// `1 fault, 3 nodes and 5 clients, in 3.0 s`.
+/// Describes the size of a plan, such as `1 fault, 3 nodes and 5 clients, lasting 3.0 s`.
 pub(crate) fn size(plan: &Plan) -> String {
     let faults = plural(plan.schedule.len() as u64, "fault");
     let nodes = plural(plan.system.nodes().into(), "node");
@@ -44,7 +44,7 @@ pub(crate) fn size(plan: &Plan) -> String {
     format!("{faults}, {nodes} and {clients}, lasting {seconds:.1} s")
 }
 
-/// The smallest plan, its rate, and what to type.
+/// Returns the lines that give the minimised plan, its rate and the command that runs it.
 fn result(shrunk: &Shrunk) -> Vec<String> {
     let Shrunk { plan, state, .. } = shrunk;
     let mut lines = vec![state.wanted.clone()];
@@ -70,7 +70,7 @@ fn result(shrunk: &Shrunk) -> Vec<String> {
     lines
 }
 
-/// `kill n2 at 1.5 s for 0.3 s`.
+/// Describes a scheduled fault, such as `kill n2 at 1.5 s for 0.3 s`.
 pub(crate) fn fault(injection: &Injection) -> String {
     let Injection { at_ms, for_ms, when, fault, struck, .. } = injection;
     let nodes = struck.as_ref().map(|struck| struck.nodes.join(", ")).unwrap_or_default();

@@ -1,39 +1,40 @@
-//! Which parts of something are needed to make a failure come again, if it comes again only
-//! sometimes. Pure: it says what to leave out next, and is told what came of it.
+//! Searches for the parts of an input that a flaky failure needs. The search is pure: it proposes
+//! parts to remove, and the caller reports the result.
 //!
-//! A failure that came is a proof: what was left out is not needed. One that did not come is only
-//! evidence. So every part has a probability that it is needed, a hit removes parts for good, and a
-//! miss raises the probabilities of those that were left out, by Bayes' rule. The next parts to
-//! leave out are those that promise the most: their number, times the chance that none is needed.
-//! Not taken: ddmin, which must repeat every question until a miss is sure. It needs five to ten
-//! times the runs.
+//! A reproduction proves that the removed parts are unnecessary, whereas a miss is only evidence.
+//! Each part therefore has a probability of being needed. A hit removes parts for good, and a miss
+//! raises the probabilities of the removed parts by Bayes' rule. The next candidate maximises the
+//! number of parts removed times the probability that none of them is needed.
+//!
+//! The ddmin algorithm would have to repeat every test until a miss is certain, which takes five to
+//! ten times as many runs.
 
 use std::collections::BTreeMap;
 
 use squall_checker::sorting::LightSort as _;
 
-/// A part counts as needed above this probability.
+/// Probability above which a part counts as needed.
 const SURE: f64 = 0.97;
 
-/// Weight of what was known of the rate before the last parts went: so many runs, or more if it takes
-/// more for so many hits. Without these parts the rate is another one, mostly a higher one.
+/// Weight that the old rate estimate keeps after parts are removed: this many runs, or more if
+/// `PRIOR_HITS` hits take more. Removing parts changes the rate, usually upwards.
 const MEMORY_RUNS: f64 = 10.0;
 const MEMORY_HITS: f64 = 3.0;
 
-/// A search for the parts that a failure needs.
+/// The state of a Bayesian search for the parts that a failure needs.
 #[derive(Debug, Clone)]
 pub(crate) struct Search<Part> {
-    /// For each part that is left: the probability that it is needed.
+    /// Probability that each remaining part is needed.
     needed: BTreeMap<Part, f64>,
-    /// What was left out in vain since the last hit.
+    /// Sets of parts whose removal led to a miss since the last hit.
     misses: Vec<Vec<Part>>,
-    /// Hits and misses of runs that had all that is needed, as far as can be told.
+    /// Estimated numbers of hits and misses among runs that had all the needed parts.
     hits: f64,
     blanks: f64,
 }
 
 impl<Part: Ord + Clone> Search<Part> {
-    /// A search after so many hits in so many runs with all parts.
+    /// Starts a search for a failure that reproduced `hits` times in `runs` with all parts present.
     pub(crate) fn new(hits: u32, runs: u32) -> Search<Part> {
         let (hits, runs) = (f64::from(hits), f64::from(runs));
         Search {
@@ -44,10 +45,10 @@ impl<Part: Ord + Clone> Search<Part> {
         }
     }
 
-    /// Says which parts there are now. Of those that were there before, what is known stays.
+    /// Replaces the set of removable parts. Parts that were already known keep their probabilities.
     pub(crate) fn offer(&mut self, parts: impl IntoIterator<Item = Part>) {
         let parts: Vec<Part> = parts.into_iter().collect();
-        // Three of all parts are needed, on the average of many failures.
+        // On average, a failure needs three parts.
         let usual = (3.0 / parts.len() as f64).min(0.5);
         let known = std::mem::take(&mut self.needed);
         let needed = |part: Part| {
@@ -57,11 +58,11 @@ impl<Part: Ord + Clone> Search<Part> {
         self.needed = parts.into_iter().map(needed).collect();
     }
 
-    /// The parts to leave out next; `None` if each that is left is needed.
+    /// Returns the parts to remove next, or `None` if all remaining parts are needed.
     pub(crate) fn next(&self) -> Option<Vec<Part>> {
         let open = self.needed.iter().filter(|(_, needed)| **needed < SURE);
         let mut open: Vec<(&Part, f64)> = open.map(|(part, needed)| (part, *needed)).collect();
-        // Equal ones stay in order, so that parts of one kind go together.
+        // The sort is stable, so that parts of the same kind are removed together.
         open.light_sort_by(|(_, one), (_, other)| one.total_cmp(other));
         let (mut best, mut best_gain, mut chance) = (0, 0.0, 1.0);
         for (place, (_, needed)) in open.iter().enumerate() {
@@ -74,14 +75,14 @@ impl<Part: Ord + Clone> Search<Part> {
         (best > 0).then(|| open[..best].iter().map(|(part, _)| (*part).clone()).collect())
     }
 
-    /// Learns from a run without these parts.
+    /// Updates the probabilities with the result of a run that lacked the `removed` parts.
     pub(crate) fn take(&mut self, left_out: &[Part], is_hit: bool) {
         let (rate, blanks) = self.explain();
         if is_hit {
             self.blanks = blanks;
             self.hits += 1.0;
             let weight = self.hits + self.blanks;
-            // Of a rare failure ten runs say nothing.
+            // Ten runs are too few to estimate the rate of a rare failure.
             let memory = MEMORY_RUNS.max(weight * MEMORY_HITS / self.hits);
             if weight > memory {
                 self.hits *= memory / weight;
@@ -100,15 +101,14 @@ impl<Part: Ord + Clone> Search<Part> {
         self.misses.push(left_out.to_vec());
     }
 
-    /// Learns from runs with all parts that are left.
+    /// Updates the rate estimate with runs that had all remaining parts.
     pub(crate) fn take_whole(&mut self, hits: u32, misses: u32) {
         self.hits += f64::from(hits);
         self.blanks += f64::from(misses);
     }
 
-    /// How often a run fails that has all that is needed, and the number of misses that are chance
-    /// at this rate. What is thought of earlier misses changes with the probabilities, so the rate
-    /// that explains itself is looked for.
+    /// Estimates the failure rate of a run that has all needed parts, and the number of misses due
+    /// to chance. Each depends on the other, so this iterates to a fixed point.
     fn explain(&self) -> (f64, f64) {
         let chances: Vec<f64> = self.misses.iter().map(|missed| self.chance(missed)).collect();
         let (mut rate, mut blanks) = (self.hits / (self.hits + self.blanks), self.blanks);
@@ -120,7 +120,7 @@ impl<Part: Ord + Clone> Search<Part> {
         (rate, blanks)
     }
 
-    /// The chance that none of these parts is needed.
+    /// Returns the probability that none of `parts` is needed.
     fn chance(&self, parts: &[Part]) -> f64 {
         parts.iter().filter_map(|part| self.needed.get(part)).map(|needed| 1.0 - needed).product()
     }
@@ -136,8 +136,8 @@ mod tests {
 
     use super::*;
 
-    /// Searches in `all` parts, of which `essential` random ones are needed, for a failure of this
-    /// rate. Returns the runs it took and the parts that are left beside the essential ones.
+    /// Simulates a search among `n_parts` parts, `essential` of which a failure with this `rate`
+    /// needs. Returns the number of runs and the number of unnecessary parts that remain.
     fn search(rng: &mut impl Rng, all: u32, essential: usize, rate: f64) -> (u32, usize) {
         let mut parts: Vec<u32> = (0..all).collect();
         parts.shuffle(rng);

@@ -1,5 +1,5 @@
-//! The folder of a shrink: each plan that was smaller and still failed, so that it can go on after
-//! any end.
+//! Stores the progress of a shrink on disk, including every smaller plan that still failed, so that
+//! it can be resumed after any interruption.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -19,16 +19,16 @@ use crate::results::group::{identity, shape};
 use crate::results::left::witness;
 use crate::statistics::wilson;
 
-/// What is known, for programs and to go on.
+/// State file, used for resuming and by other tools.
 const STATE: &str = "shrink.json";
-/// The smallest plan so far.
+/// File with the smallest failing plan so far.
 pub(crate) const PLAN: &str = "plan.toml";
-/// The last run that failed.
+/// Directory of the last run that reproduced the violation.
 pub(crate) const EXAMPLE: &str = "example";
-/// The first run of each other violation.
+/// Directory with the first run of each different violation.
 pub(crate) const OTHERS: &str = "others";
 
-/// How often a plan failed.
+/// The number of runs of a plan, and how many of them reproduced the violation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Rate {
     pub(crate) hits: u32,
@@ -36,72 +36,73 @@ pub(crate) struct Rate {
 }
 
 impl Rate {
-    /// The rate in percent with its interval of 95 %: `9 of 20 runs (26 to 66 % at 95 %)`.
+    /// Formats the rate like `9 of 20 runs (95 % confidence interval: 26 to 66 %)`.
     pub(crate) fn text(self) -> String {
         let interval = confidence_interval(wilson(self.hits, self.runs));
         format!("{} of {} runs ({interval})", self.hits, self.runs)
     }
 }
 
-/// Another violation that came up on the way.
+/// The occurrences of a different violation that was found while shrinking.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Other {
-    /// How often.
+    /// Number of runs that had this violation.
     pub(crate) seen: u32,
-    /// The folder of the first run, below that of the shrink.
+    /// Directory of the first such run, relative to the shrink directory.
     pub(crate) folder: Option<String>,
 }
 
-/// What stands in `shrink.json`.
+/// The contents of `shrink.json`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct State {
     pub(crate) squall_shrink: u32,
-    /// The run that is made smaller.
+    /// Name of the run being shrunk.
     pub(crate) run: String,
-    /// The group of failures that it belongs to.
+    /// Name of the failure group to reproduce.
     pub(crate) wanted: String,
-    /// How often it failed before anything was left out.
+    /// Reproduction rate before any cut.
     pub(crate) before: Rate,
-    /// How often the smallest plan failed, in runs made for nothing else.
+    /// Reproduction rate of the smallest plan, from runs made only to measure it.
     pub(crate) after: Rate,
     pub(crate) runs: u32,
-    /// What each step left out.
+    /// Descriptions of the cuts made in each step.
     pub(crate) steps: Vec<Vec<String>>,
     pub(crate) clue: Clue,
-    /// Whether nothing more can be left out.
+    /// Whether the plan cannot be reduced further.
     pub(crate) finished: bool,
-    /// By their groups.
+    /// Different violations found while shrinking, by failure group.
     pub(crate) others: BTreeMap<String, Other>,
-    /// What the witnesses of the smallest plan say, without numbers, and how often.
+    /// Number of runs of the smallest plan for each witness, with its numbers masked.
     #[serde(default)]
     pub(crate) witnesses: BTreeMap<String, u32>,
 }
 
-/// The folder of a shrink.
+/// The directory and saved state of a shrink.
 pub(crate) struct Store {
     pub(crate) root: PathBuf,
     pub(crate) state: State,
 }
 
-/// What a shrink left in its folder, and its smallest plan; `None` if it did not begin.
+/// Reads the state and smallest plan from a shrink directory, or returns `None` if either is
+/// missing.
 pub(crate) fn read(root: &Path) -> Option<(State, Plan)> {
     let state = codec::from_json(&codec::read_file(root.join(STATE)).ok()?).ok()?;
     let plan = Plan::from_toml(&codec::read_file(root.join(PLAN)).ok()?).ok()?;
     Some((state, plan))
 }
 
-/// The group of failures that was looked for in this folder, if one was.
+/// Returns the failure group that an earlier shrink in `root` tried to reproduce, if any.
 pub(crate) fn wanted_in(root: &Path) -> Option<String> {
     let state: State = codec::from_json(&codec::read_file(root.join(STATE)).ok()?).ok()?;
     Some(state.wanted)
 }
 
 impl Store {
-    /// Opens the folder. If the same run was made smaller there before, its smallest plan comes
-    /// with it.
+    /// Opens a shrink directory. Also returns the smallest plan if the same run was shrunk there
+    /// before.
     ///
     /// # Errors
-    /// If another run was made smaller there, or the folder cannot be written.
+    /// Fails if the directory belongs to a different run or cannot be written.
     pub(crate) fn open(root: &Path, run: &str, wanted: &str) -> Result<(Store, Option<Plan>)> {
         fs::create_dir_all(root).with_context(|| format!("cannot create {}", root.display()))?;
         let new = State {
@@ -131,25 +132,25 @@ impl Store {
         Ok((store, plan))
     }
 
-    /// Where the smallest plan is.
+    /// Returns the path of the smallest plan.
     pub(crate) fn plan(&self) -> PathBuf {
         self.root.join(PLAN)
     }
 
-    /// The folder of the last run that failed, if one did.
+    /// Returns the directory of the last run that reproduced the violation, if any.
     pub(crate) fn example(&self) -> Option<RunFolder> {
         let folder = RunFolder::at(self.root.join(EXAMPLE));
         folder.history().is_file().then_some(folder)
     }
 
-    /// Enters what the witness of a run says. Two violations can break the same rule.
+    /// Counts a run's witness, which distinguishes different violations of the same rule.
     pub(crate) fn note_witness(&mut self, sentence: Option<&str>) {
         *self.state.witnesses.entry(sentence.map(shape).unwrap_or_default()).or_default() += 1;
     }
 
-    /// Keeps a smaller plan that has failed, beside all before it.
+    /// Saves a smaller failing plan as a new step, and keeps the earlier steps.
     pub(crate) fn keep(&mut self, plan: &Plan, left_out: &[Cut]) -> Result<()> {
-        // Those before it may have been of a violation that this plan no longer has.
+        // Earlier witnesses may belong to a violation that this plan no longer has.
         self.state.witnesses.clear();
         self.note_witness(self.example().and_then(|run| witness(&run)).as_deref());
         self.state.steps.push(left_out.iter().map(ToString::to_string).collect());
@@ -161,7 +162,8 @@ impl Store {
         self.write()
     }
 
-    /// Takes the last step back, as it hardly ever fails; the plan before it, if there is one.
+    /// Undoes the last step because it rarely reproduces. Returns the previous plan, if there is
+    /// one.
     pub(crate) fn take_back(&mut self) -> Result<Option<Plan>> {
         if self.state.steps.pop().is_none() {
             return Ok(None);
@@ -173,7 +175,7 @@ impl Store {
         Plan::from_toml(&text).map(Some).map_err(|error| anyhow!("{}: {error}", before.display()))
     }
 
-    /// Keeps what was there before the first step.
+    /// Saves the unshrunk plan as step 0.
     pub(crate) fn begin(&mut self, plan: &Plan) -> Result<()> {
         fs::create_dir_all(self.root.join("steps"))
             .context("cannot create the `steps` directory")?;
@@ -182,7 +184,7 @@ impl Store {
         self.write()
     }
 
-    /// Keeps the folder of a run that failed in place of the one before.
+    /// Moves a failed run's directory into the store, replacing the previous example.
     pub(crate) fn keep_example(&self, folder: &RunFolder) {
         let example = self.root.join(EXAMPLE);
         let _ = fs::remove_dir_all(&example);
@@ -191,20 +193,21 @@ impl Store {
         }
     }
 
-    /// Says in the file of the smallest plan what it shows and how often.
+    /// Rewrites the plan file with a header comment that gives the violation and its reproduction
+    /// rate.
     pub(crate) fn sign(&self, plan: &Plan) -> Result<()> {
         let State { run, wanted, after, .. } = &self.state;
         let rate = match after.runs {
             0 => String::new(),
             _ => format!("# Reproduced in {}.\n", after.text()),
         };
-        // The words come from a run, and a line end would leave the comment.
+        // Escape the text, since it comes from a run and a newline would end the TOML comment.
         let wanted = visible(wanted, 300);
         let text = format!("# {wanted}\n{rate}# Minimized from {run}.\n\n{}", plan.to_toml());
         write_whole(&self.plan(), &text)
     }
 
-    /// Enters another violation, and keeps the folder of its first run.
+    /// Counts a different violation and keeps its first run. Returns whether the violation is new.
     pub(crate) fn note_other(&mut self, group: &str, folder: Option<&RunFolder>) -> Result<bool> {
         let number = self.state.others.len() + 1;
         let other = self.state.others.entry(group.to_owned()).or_default();
@@ -220,14 +223,14 @@ impl Store {
         Ok(is_new)
     }
 
-    /// Writes what is known.
+    /// Writes the state to `shrink.json`.
     pub(crate) fn write(&self) -> Result<()> {
         let text = codec::pretty(&self.state);
         write_whole(&self.root.join(STATE), &(text + "\n"))
     }
 }
 
-/// A reader sees the old file or the new one.
+/// Writes through a temporary file and a rename, so that readers never see a partial file.
 fn write_whole(path: &Path, text: &str) -> Result<()> {
     let beside = path.with_extension("new");
     let written = fs::write(&beside, text).and_then(|()| fs::rename(&beside, path));

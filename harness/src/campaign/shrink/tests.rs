@@ -1,5 +1,5 @@
-//! The whole search against stores that exist only here: their failures need certain faults, and
-//! come in some of the runs.
+//! Tests of the whole shrinking search against mock stores whose failure needs specific faults and
+//! occurs in only some runs.
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -7,7 +7,7 @@ use rand_chacha::ChaCha8Rng;
 use super::*;
 use crate::options::plan::of_words;
 
-/// A store that fails in a fifth of the runs that have these faults, three nodes and two clients.
+/// A mock store that fails in 20 % of the runs that include all of `required_faults`.
 struct Store {
     needs: Vec<u64>,
     rng: ChaCha8Rng,

@@ -1,10 +1,11 @@
-//! The zoo: does the harness find the bugs that were planted, and does it stay silent where there
-//! are none?
+//! Runs the zoo, which measures whether the harness finds planted bugs and reports nothing on
+//! correct stores.
 //!
-//! Nobody believes a fault injector that found nothing. Here every detector is shown to detect:
-//! bugs that other stores had, planted one at a time, against runs of real processes; and controls,
-//! in which a report is a false alarm. A run is a process of its own, several at once; `rounds`
-//! spends the budget, `score` counts, `statistics` says what the counts are worth.
+//! A fault injector that finds nothing is only credible if its checkers are known to work. The zoo
+//! plants bugs that other stores have had, one at a time, and tests them with real processes. It
+//! also runs controls, on which any report is a false positive. Each run is a separate process, and
+//! several run at once. `rounds` allocates the budget, `score` counts the results, and `statistics`
+//! supplies confidence intervals.
 
 mod one_run;
 pub(crate) mod report;
@@ -32,52 +33,53 @@ use crate::campaign::{Done, Order, Pool};
 use crate::codec;
 use crate::report::stdout;
 
-/// What a visit to the zoo is to do.
+/// Settings of a zoo session.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// These bugs only; none: all. Controls are always run.
+    /// Bugs to test, or empty for all. Controls always run.
     pub bugs: Vec<Bug>,
-    /// How long to start new runs.
+    /// Time after which no new run starts.
     pub budget: Duration,
-    /// At most so many runs.
+    /// Optional limit on the number of runs.
     pub runs_max: Option<u32>,
-    /// Stops when every bug was found and every control was run.
+    /// Whether to stop once every bug has been found and every control has run.
     pub until_found: bool,
-    /// The first run's seed; the others follow.
+    /// Seed of the first run. Later runs use consecutive seeds.
     pub seed: u64,
-    /// Simulated runs of each, before all others; they stand in a column of their own and do not
-    /// count.
+    /// Simulated runs per subject, made first. They get their own column and do not affect the
+    /// score.
     pub simulated: u32,
-    /// Runs at once.
+    /// Number of concurrent runs.
     pub jobs: usize,
-    /// Where its folder is made.
+    /// Directory for the score files and the runs that are kept.
     pub folder: PathBuf,
 }
 
-/// What came of it.
+/// The result of a zoo session.
 #[derive(Debug, Clone)]
 pub struct Visit {
-    /// The table for people.
+    /// The score as a human-readable table.
     pub text: String,
-    /// The score for programs.
+    /// The score as JSON.
     pub json: String,
-    /// Bugs that were reported.
+    /// Number of planted bugs that were detected.
     pub found: usize,
-    /// Controls that were reported.
+    /// Number of control runs that reported a violation.
     pub false_alarms: u32,
-    /// Whether a person ended it early.
+    /// Whether the user interrupted the session.
     pub interrupted: bool,
 }
 
-/// Runs the zoo.
+/// Tests the planted bugs and the controls, and scores the results.
 ///
 /// # Errors
-/// If this build has no bugs, or if runs cannot be started.
+/// Fails if this build has no planted bugs or runs cannot be started.
 pub fn visit(options: &Options) -> Result<Visit> {
     visit_with(options, false)
 }
 
-/// The same. With `hints`, every other run of a bug has the faults and clients that the catalogue names.
+/// Runs the zoo. With `hints`, every other run of a bug uses the faults and clients that the
+/// catalogue recommends.
 pub(crate) fn visit_with(options: &Options, hints: bool) -> Result<Visit> {
     if !bugs::COMPILED {
         return Err(crate::exit::usage(
@@ -120,7 +122,8 @@ struct Zoo<'a> {
 }
 
 impl Zoo<'_> {
-    /// Starts runs until the budget ends and waits for the last; whether a person ended it.
+    /// Starts runs until the budget is spent, then waits for them. Returns whether the user
+    /// interrupted.
     fn play(&mut self) -> Result<bool> {
         let mut pool = Pool::new()?;
         loop {
@@ -149,7 +152,7 @@ impl Zoo<'_> {
             && !(self.options.until_found && all_found)
     }
 
-    /// Starts the next run; whether there is one.
+    /// Starts the next run. Returns `false` if no subject needs one.
     fn begin(&mut self, pool: &mut Pool<Turn>) -> Result<bool> {
         let standings: Vec<Standing> = self.cards.iter().map(Card::standing).collect();
         let Some((number, faults)) = rounds::next(&standings, self.hints) else {
@@ -170,7 +173,7 @@ impl Zoo<'_> {
         let card = &mut self.cards[run.what.subject];
         let was_shown = card.standing().shown;
         let first = card.enter(run.what.faults, outcome, run.took.as_secs_f64());
-        // Also the first that clients show, after others that traces alone did.
+        // The first hit visible to clients also counts as a first, after trace-only hits.
         let first = first || (!was_shown && card.standing().shown);
         let reported = !outcome.rules.is_empty();
         let after_s = self.started.elapsed().as_secs();
@@ -186,8 +189,7 @@ impl Zoo<'_> {
                 card.id, run.what.seed
             ));
         }
-        // What shows something stays to be looked at; a run that found nothing again would only
-        // fill the disk.
+        // Keep only first hits and false positives, since other runs would just fill the disk.
         if !(first || card.control && reported) {
             remove(&run.out);
         }
@@ -215,7 +217,7 @@ fn score_lines(score: &Score<'_>) -> Vec<Line> {
     lines.collect()
 }
 
-/// Rules with their hits, most hits first.
+/// Formats each rule with its number of hits, most frequent first.
 fn most_frequent(by_rule: &BTreeMap<String, u32>) -> Vec<String> {
     let mut rules: Vec<(&String, &u32)> = by_rule.iter().collect();
     rules.light_sort_by_key(|(_, hits)| Reverse(**hits));

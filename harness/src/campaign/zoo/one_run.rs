@@ -1,4 +1,5 @@
-//! One run of one subject: `squall run` as a process of its own, and what it found.
+//! Reads the result of one zoo run, a separate `squall run` process, and determines which checkers
+//! detected a violation.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -9,17 +10,17 @@ use squall_checker::verdict::Verdict;
 use super::rounds::Faults;
 use crate::results::left::{Finding, Left, last_words};
 
-/// Who noticed.
+/// The kind of checker that detected a violation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Oracle {
-    /// What clients saw.
+    /// A checker of the client history.
     History,
-    /// What nodes told of their inside.
+    /// A checker of the nodes' internal event traces.
     Trace,
-    /// Nothing went on after the heal.
+    /// The liveness check: the cluster made no progress after the heal.
     Liveness,
-    /// A node ended by itself.
+    /// The crash check: a node exited unexpectedly.
     Crash,
 }
 
@@ -37,29 +38,29 @@ impl Oracle {
     }
 }
 
-/// What came of one run.
+/// The result of one zoo run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Outcome {
-    /// `None` if it left no verdict.
+    /// The run's verdict, or `None` if it wrote none.
     pub(super) verdict: Option<Verdict>,
-    /// Who noticed, if it was invalid.
+    /// Kinds of checker that reported a violation.
     pub(super) oracles: BTreeSet<Oracle>,
-    /// The rules that are broken: `linearizability`, `trace T8`.
+    /// Names of the violated rules, such as `linearizability` or `trace T8`.
     pub(super) rules: BTreeSet<String>,
-    /// Whether it would have been reported without the nodes' traces, too.
+    /// Whether a violation would also have been reported without the nodes' traces.
     pub(super) shows_without_traces: bool,
-    /// What it said last, if it left no verdict.
+    /// The run's final error message, if it wrote no verdict.
     pub(super) last_words: String,
 }
 
-/// What a run is for.
+/// The subject, fault selection and seed of a zoo run.
 pub(super) struct Turn {
     pub(super) subject: usize,
     pub(super) faults: Faults,
     pub(super) seed: u64,
 }
 
-/// Reads what a run left in `out`.
+/// Reads the outcome of the latest run in `out`.
 pub(super) fn outcome(out: &Path) -> Outcome {
     let Some(left) = Left::by_last_run_in(out) else {
         return Outcome {
@@ -74,7 +75,7 @@ pub(super) fn outcome(out: &Path) -> Outcome {
         verdict: Some(left.verdict),
         oracles: left.violations().map(oracle).collect(),
         rules: left.violations().map(|finding| finding.rule.clone()).collect(),
-        // The other rules never look at a trace.
+        // Only trace rules read the traces.
         shows_without_traces: left.violations().any(|finding| !finding.is_of_traces()),
         last_words: String::new(),
     }

@@ -1,29 +1,29 @@
-//! The score of a visit to the zoo, as a table.
+//! Renders the zoo score as a text table.
 
 use crate::report::table::Table;
 
-/// One row: a bug or a control.
+/// One row of the score table, for a planted bug or a control.
 #[derive(Debug, Clone)]
 pub(crate) struct Line {
     pub(crate) id: String,
     pub(crate) what: String,
     pub(crate) runs: u32,
     pub(crate) hits: u32,
-    /// Hits that the nodes' traces were not needed for.
+    /// Number of hits that did not need the nodes' traces.
     pub(crate) without_traces: u32,
-    /// The interval of the rate of hits, at 95 %.
+    /// The 95 % confidence interval of the hit rate.
     pub(crate) rate_percent: (f64, f64),
-    /// Seconds of runs until the first hit.
+    /// Total run time until the first hit, in seconds.
     pub(crate) seconds: Option<f64>,
-    /// Of how many simulated runs how many reported something: `(hits, runs)`.
+    /// Result of the simulated runs as `(hits, runs)`.
     pub(crate) simulated: Option<(u32, u32)>,
-    /// `trace T8 3`.
+    /// Violated rules with their hit counts, such as `trace T8 3`.
     pub(crate) rules: Vec<String>,
 }
 
-/// The table, and the sentences below it.
+/// Renders the score table, followed by the `summary` lines.
 pub(crate) fn text(lines: &[Line], summary: &[String]) -> String {
-    // Of its own, and only where it was asked for: what is simulated is no find.
+    // Simulated hits do not count as finds, so they get a separate column, and only on request.
     let is_simulated = lines.iter().any(|line| line.simulated.is_some());
     let column = |cell: String| is_simulated.then_some(cell);
     let headings: Vec<&str> =
@@ -56,7 +56,7 @@ pub(crate) fn text(lines: &[Line], summary: &[String]) -> String {
     text
 }
 
-/// Most rules named in a row; `zoo.json` has them all.
+/// Maximum number of rules listed in a row. `zoo.json` lists them all.
 const RULES_MAX: usize = 4;
 
 fn rules(rules: &[String]) -> String {

@@ -1,43 +1,44 @@
-//! Which run comes next: the budget spread over bugs and controls.
+//! Allocates the zoo's budget by choosing the bug or control to run next.
 //!
-//! A bug that was not found yet comes before one that was, and among equals the one with the fewest
-//! runs: what is found at once costs little, and what is hard gets the time. Every third run is a
-//! control's, so that "no false alarm" rests on a number; every eighth of the others goes to a bug
-//! that was found already, so that its rate gets an interval. Bugs that only the nodes' traces have
-//! shown get as much as hidden ones: stores of other people write no traces. All bugs meet the same storms
-//! in the same order, as a bug that nobody knows would.
+//! Undetected bugs come before detected ones, and ties go to the subject with the fewest runs, so
+//! that hard bugs get most of the time. Every third run is a control, to give the false-positive
+//! rate a sample size. Every eighth bug run goes to a bug that is already detected, to give its hit
+//! rate a confidence interval. Bugs detected only through the nodes' traces get as many runs as
+//! undetected ones, since external stores write no traces. All bugs face the same fault sets in the
+//! same order, as an unknown bug would.
 
 use serde::Serialize;
 
-/// Of so many runs one is a control's.
+/// One in this many runs is a control.
 const RUNS_PER_CONTROL: u32 = 3;
 
-/// Of so many runs of bugs one goes to a bug that was found already.
+/// One in this many bug runs goes to a bug that is already detected.
 const RUNS_PER_FOUND: u32 = 8;
 
-/// Under which faults a run is made.
+/// The set of faults used in a zoo run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Faults {
-    /// Those that the bug needs at least.
+    /// The minimal faults that the catalogue lists for the bug.
     Expected,
-    /// The default storm.
+    /// The default `storm` profile.
     Storm,
-    /// Faults that come together.
+    /// The `combos` profile of overlapping faults.
     Combos,
-    /// The same on five nodes, of which two may be away.
+    /// The `combos` profile on five nodes, two of which may be down.
     CombosOfFive,
 }
 
-/// The storms of every subject, run by run, and then again from the second one on.
+/// Fault sets of a bug's successive runs. The rotation then repeats from the second entry.
 const TOUR: [Faults; 4] = [Faults::Storm, Faults::Combos, Faults::Combos, Faults::CombosOfFive];
 
 impl Faults {
-    /// Those of the next run of a subject. With `hints`, every other run of a bug has what it needs.
+    /// Returns the fault set for a subject's next run. With `hints`, every other run of a bug gets
+    /// exactly the faults that it needs.
     fn of(standing: Standing, hints: bool) -> Faults {
         let begun = standing.begun as usize;
         match (standing.control, hints) {
-            // Mostly the short run: there are to be many of them.
+            // Controls mostly use the short profile, so that there are many of them.
             (true, _) if begun % TOUR.len() == 1 => Faults::Combos,
             (true, _) => Faults::Storm,
             (false, true) if begun.is_multiple_of(2) => Faults::Expected,
@@ -47,20 +48,19 @@ impl Faults {
     }
 }
 
-/// How one subject, a bug or a control, stands.
+/// The progress of one zoo subject, a bug or a control.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Standing {
-    /// Runs that were begun.
     pub(super) begun: u32,
-    /// Whether one reported something.
+    /// Whether any run reported a violation.
     pub(super) found: bool,
-    /// Whether one would have done so without the nodes' traces.
+    /// Whether any run reported a violation that did not need the nodes' traces.
     pub(super) shown: bool,
-    /// Whether it is one of the controls, in which nothing is to be found.
+    /// Whether the subject is a control, which has no bug to find.
     pub(super) control: bool,
 }
 
-/// The subject that is run next, and how. `None` if there is none.
+/// Returns the index and fault set of the subject to run next, or `None` if there are no subjects.
 pub(super) fn next(standings: &[Standing], hints: bool) -> Option<(usize, Faults)> {
     let total: u32 = standings.iter().map(|standing| standing.begun).sum();
     let of_controls: u32 =
@@ -90,8 +90,8 @@ pub(super) fn next(standings: &[Standing], hints: bool) -> Option<(usize, Faults
 mod tests {
     use super::*;
 
-    /// Plays `runs` runs of bugs, of which bug i is found in run `found_in[i]`, and of `controls`
-    /// controls.
+    /// Schedules `runs` runs over `controls` controls and some bugs. Bug `i` is detected in its run
+    /// number `found_in[i]`.
     fn play(found_in: &[u32], controls: usize, runs: u32) -> Vec<Standing> {
         let control = Standing { control: true, ..Standing::default() };
         let mut standings = vec![Standing::default(); found_in.len()];

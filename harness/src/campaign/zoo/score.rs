@@ -1,4 +1,5 @@
-//! The score: what was found, by whom, how soon, and what was reported where nothing is.
+//! Scores a zoo session: which bugs were detected, by which checkers and how quickly, and how many
+//! false positives the controls had.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,32 +12,32 @@ use super::simulated::Tally;
 use super::subject::Subject;
 use crate::statistics::{Median, Watched, median, wilson};
 
-/// How one subject did.
+/// The results of one zoo subject.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Card {
     pub(super) id: &'static str,
     pub(super) what: &'static str,
     pub(super) control: bool,
-    /// Runs that ended with a verdict, and those of them that reported something.
+    /// Number of runs that were valid or invalid. `hits` counts the invalid ones.
     pub(super) runs: u32,
     pub(super) hits: u32,
-    /// Hits that the nodes' traces were not needed for.
+    /// Number of hits that did not need the nodes' traces.
     pub(super) hits_without_traces: u32,
-    /// The same under the least faults alone.
+    /// Number of runs with only the bug's minimal faults. `hits_expected` counts their hits.
     pub(super) runs_expected: u32,
     pub(super) hits_expected: u32,
-    /// The rate of hits, at 95 %.
+    /// Lower end of the hit rate's 95 % confidence interval, whose upper end is `rate_to`.
     pub(super) rate_from: f64,
     pub(super) rate_to: f64,
-    /// Hits by who noticed; one run may count for several.
+    /// Hits by kind of checker. One run may count for several kinds.
     pub(super) by_oracle: BTreeMap<Oracle, u32>,
-    /// Hits by rule.
+    /// Hits by violated rule.
     pub(super) by_rule: BTreeMap<String, u32>,
-    /// Seconds of runs until the first hit, or in all if there was none.
+    /// Run time until the first hit, or the total run time if there was none.
     pub(super) seconds: f64,
-    /// Runs that proved nothing: unknown, vacuous or a harness error, by verdict.
+    /// Number of inconclusive runs (unknown, vacuous or harness error), by verdict.
     pub(super) undecided: BTreeMap<String, u32>,
-    /// What the simulator made of it, if it was asked. It decides nothing.
+    /// Results of simulated runs, if any were requested. They do not affect the score.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) simulated: Option<Tally>,
     #[serde(skip)]
@@ -78,7 +79,7 @@ impl Card {
         }
     }
 
-    /// Enters a run that took `seconds`. Whether it is the first to report something.
+    /// Records a run that took `seconds`. Returns whether it is the subject's first hit.
     pub(super) fn enter(&mut self, faults: Faults, outcome: &Outcome, seconds: f64) -> bool {
         if self.hits == 0 {
             self.seconds += seconds;
@@ -111,18 +112,18 @@ impl Card {
     }
 }
 
-/// The whole score, as it is stored.
+/// The score of a whole zoo session, as stored in `zoo.json`.
 #[derive(Debug, Serialize)]
 pub(super) struct Score<'a> {
     pub(super) squall_zoo: u32,
     pub(super) seed: u64,
     pub(super) bugs: usize,
     pub(super) found: usize,
-    /// Bugs that were found without the nodes' traces.
+    /// Number of bugs detected without the nodes' traces.
     pub(super) found_without_traces: usize,
-    /// Bugs by who noticed them at all.
+    /// Number of bugs that each kind of checker detected at least once.
     pub(super) found_by: BTreeMap<&'static str, usize>,
-    /// Seconds of runs to the first report of a bug.
+    /// Median run time until a bug's first hit, in seconds.
     pub(super) time_to_detection: Median,
     pub(super) control_runs: u32,
     pub(super) false_alarms: u32,
@@ -154,14 +155,14 @@ impl<'a> Score<'a> {
         }
     }
 
-    /// The store's share: `(found, bugs)` of ids with this first letter.
+    /// Returns `(found, bugs)` for one store, identified by the first letter of its bug IDs.
     pub(super) fn share(&self, letter: char) -> (usize, usize) {
         let of = |card: &&Card| !card.control && card.id.starts_with(letter);
         let bugs: Vec<&Card> = self.cards.iter().filter(of).collect();
         (bugs.iter().filter(|card| card.hits > 0).count(), bugs.len())
     }
 
-    /// Ids of bugs that no run reported.
+    /// Returns the IDs of the bugs that no run detected.
     pub(super) fn missed(&self) -> BTreeSet<&'static str> {
         let missed = self.cards.iter().filter(|card| !card.control && card.hits == 0);
         missed.map(|card| card.id).collect()

@@ -1,6 +1,6 @@
-//! What the simulator makes of the bugs. It is no proof that the harness finds them, which only
-//! real processes give; it is cheap, so it says at once whether the rules can see a bug at all, and
-//! it plays more controls than any machine can run.
+//! Runs zoo subjects in the simulator. Only real processes prove that the harness finds a bug, but
+//! simulation is cheap: it quickly shows whether the checkers can detect the bug at all, and allows
+//! far more control runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,30 +14,30 @@ use super::subject::Subject;
 use crate::options::plan::of_words;
 use crate::sim::{Options, simulate};
 
-/// What simulated runs of one subject came to.
+/// The results of the simulated runs of one zoo subject.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Tally {
-    /// Runs, half of them under the least faults and half under all.
+    /// Number of runs, half with the bug's minimal faults and half with the default profile.
     pub runs: u32,
-    /// Those that reported something.
+    /// Number of runs that reported a violation.
     pub hits: u32,
-    /// Hits by rule; one run may count for several.
+    /// Hits by violated rule. One run may count for several rules.
     pub by_rule: BTreeMap<String, u32>,
-    /// Runs that proved nothing, by verdict.
+    /// Number of inconclusive runs, by verdict.
     pub undecided: BTreeMap<String, u32>,
 }
 
-/// Every bug and every control with what `runs` simulated runs of each came to. The first has this
-/// seed, the others follow.
+/// Simulates `runs` runs of every bug and control that the simulator supports, with consecutive
+/// seeds starting at `seed`. Returns each subject's ID and results.
 ///
 /// # Errors
-/// If this build holds no bugs.
+/// Fails if this build has no planted bugs.
 pub fn tally_all(seed: u64, runs: u32) -> Result<Vec<(&'static str, Tally)>> {
     let all = Subject::all().into_iter().filter(|subject| subject.can_be_simulated());
     all.map(|subject| Ok((subject.id(), tally(subject, seed, runs)?))).collect()
 }
 
-/// Plays, simulated, the runs that `squall run` would play.
+/// Simulates the plans that `squall run` would execute for `subject`, and counts the verdicts.
 pub(super) fn tally(subject: Subject, seed: u64, runs: u32) -> Result<Tally> {
     let mut tally = Tally::default();
     for number in 0..runs {
@@ -87,7 +87,8 @@ mod tests {
             Subject::Harmless,
         ] {
             let mut tally = tally(subject, 1, 7).unwrap();
-            // A short run has one fault of each kind. In about one of 20, the store does not answer its request.
+            // A short run has one fault of each kind. In about 1 run of 20, the store ignores a
+            // fault's request.
             let n_vacuous = tally.undecided.remove("vacuous").unwrap_or(0);
             assert!(n_vacuous <= 1, "{}: {n_vacuous} runs proved nothing", subject.id());
             assert_eq!((tally.hits, tally.undecided.len()), (0, 0), "{}: {tally:?}", subject.id());

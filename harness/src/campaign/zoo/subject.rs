@@ -1,41 +1,41 @@
-//! What the zoo runs: each planted bug, and the controls in which nothing is to be found.
+//! Defines the zoo's subjects, the planted bugs and the bug-free controls, and their run arguments.
 
 use serde::Serialize;
 use squall_node::bugs::{BUGS, Bug, BugInfo, Store};
 
 use super::rounds::Faults;
 
-/// One bug or control.
+/// A planted bug or a control that the zoo runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Subject {
     /// A planted bug.
     Bug(Bug),
-    /// The store as it is released.
+    /// A control: the store as released.
     Unmodified(Store),
-    /// The same with its nodes in racks that are far apart.
+    /// A control: the unmodified store with high latency between its racks.
     Distant(Store),
-    /// A change that does no harm: what it leaves out, something else does too.
+    /// A control: a harmless change that only omits redundant work.
     Harmless,
 }
 
-/// How long one run lasts.
+/// Default duration of a zoo run.
 const RUN_TIME: &str = "9s";
 
-/// The same with faults that come together: most combinations have their turn.
+/// Duration of a run with the `combos` profile, long enough for most fault combinations.
 const COMBOS_RUN_TIME: &str = "18s";
 
-/// Options of the catalogue that say what clients do, and not how the store is set up.
+/// Catalogue options that configure the clients rather than the store.
 const OF_CLIENTS: [&str; 5] = ["--workload", "--retry", "--deletes", "--clients", "--rate"];
 
-/// How long a run lasts where an operation takes several trips between distant racks.
+/// Duration of a run with distant racks, where an operation needs several slow round trips.
 const DISTANT_RUN_TIME: &str = "12s";
 
-/// How far racks are apart, run by run.
+/// Latencies between racks, selected by the run's seed.
 const DISTANCES: [&str; 3] = ["racks=100ms", "racks=20ms", "racks=50ms"];
 
 impl Subject {
-    /// All bugs that can be found with the faults there are, and all controls.
+    /// Returns all controls, and all bugs that the available faults can trigger.
     pub(super) fn all() -> Vec<Subject> {
         let bugs =
             BUGS.iter().filter(|info| info.waits_for.is_none()).map(|info| Subject::Bug(info.bug));
@@ -49,17 +49,17 @@ impl Subject {
         bugs.chain(controls).collect()
     }
 
-    /// Whether nothing is to be found.
+    /// Returns whether the subject has no bug, so that any violation is a false positive.
     pub(super) fn is_control(self) -> bool {
         !matches!(self, Subject::Bug(_))
     }
 
-    /// Whether the simulator can play it: it knows no racks.
+    /// Returns whether the simulator, which does not model racks, supports the subject.
     pub(super) fn can_be_simulated(self) -> bool {
         !matches!(self, Subject::Distant(_))
     }
 
-    /// Its short name.
+    /// Returns the subject's short identifier, such as `R04` or `C2 raft`.
     pub(super) fn id(self) -> &'static str {
         match self {
             Subject::Bug(bug) => bug.id(),
@@ -71,7 +71,7 @@ impl Subject {
         }
     }
 
-    /// What it is, in a line.
+    /// Returns a one-line description of the subject.
     pub(super) fn what(self) -> &'static str {
         match self {
             Subject::Bug(bug) => BugInfo::of(bug).what,
@@ -89,7 +89,7 @@ impl Subject {
         }
     }
 
-    /// The arguments of `squall run` for one run of it.
+    /// Returns the arguments of `squall run` for one run of this subject.
     pub(super) fn arguments(self, faults: Faults, seed: u64) -> Vec<String> {
         let store = match self.store() {
             Store::Raft => "raft",
@@ -119,7 +119,7 @@ impl Subject {
         }
         if let Subject::Bug(bug) = self {
             let info = BugInfo::of(bug);
-            // The code of a bug runs under some settings of the store only.
+            // Always pass the store settings, since some bugs are only reachable with them.
             let is_needed = |(place, word): &(usize, &&str)| {
                 let flag = if word.starts_with("--") { *place } else { place - 1 };
                 faults == Faults::Expected || !OF_CLIENTS.contains(&info.settings[flag])

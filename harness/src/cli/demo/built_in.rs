@@ -1,10 +1,10 @@
-//! The demos that come with the program: the folders of `harness/demos`.
+//! Embeds the demos from `harness/demos` in the binary.
 
 use std::path::Path;
 
 use crate::campaign::gate::Gate;
 
-/// Name and text of a file.
+/// The name and contents of an embedded demo file.
 pub(super) type File = (&'static str, &'static str);
 
 macro_rules! demo {
@@ -13,7 +13,7 @@ macro_rules! demo {
     };
 }
 
-/// All of them, the quickest first.
+/// The names and files of the built-in demos, quickest first.
 pub(super) const DEMOS: &[(&str, &[File])] = &[
     demo!("postgres-12.3": "gate.toml" "postgres.toml" "client.py" "found.jsonl"),
     demo!("postgres-14.3": "gate.toml" "postgres.toml" "client.py" "found.jsonl"),
@@ -22,12 +22,12 @@ pub(super) const DEMOS: &[(&str, &[File])] = &[
     demo!("etcd-3.4.23": "gate.toml" "etcd.toml" "client.py" "found.jsonl"),
 ];
 
-/// The files of the demo that a user names.
+/// Returns the files of the built-in demo with this name, if there is one.
 pub(super) fn files(named: &Path) -> Option<&'static [File]> {
     DEMOS.iter().find(|(name, _)| Path::new(name) == named).map(|(_, files)| *files)
 }
 
-/// The checks of a demo, without looking for the files that they name.
+/// Parses a demo's gate file without checking that the files it refers to exist.
 pub(super) fn gate(files: &[File]) -> Gate {
     let text = files.iter().find(|(name, _)| *name == super::GATE).expect("each has its checks").1;
     Gate::outline(text).expect("the checks can be read")

@@ -1,4 +1,4 @@
-//! A cluster file by what a container image says: its port, command, user and volumes.
+//! Generates a cluster file from a container image's ports, command, user and volumes.
 
 use std::path::Path;
 
@@ -6,14 +6,14 @@ use anyhow::{Context, Result};
 
 use crate::image::{self, Config};
 
-/// The name and the text of the cluster file, which is going to stand in `out`.
+/// Returns the name and contents of the cluster file to be written to `out` for an image.
 ///
 /// # Errors
-/// As [`image::open`].
+/// Fails if [`image::open`] does.
 pub(super) fn cluster_file(named: &str, out: &Path) -> Result<(String, String)> {
     let image = image::open(named, Path::new(""))?.image;
     let is_file = Path::new(named).exists();
-    // A cluster file looks for files in its own folder.
+    // Paths in a cluster file are relative to the file's own directory.
     let source = if is_file && out != Path::new(".") {
         let path = std::path::absolute(named).context("cannot determine the current directory")?;
         path.display().to_string()
@@ -23,7 +23,7 @@ pub(super) fn cluster_file(named: &str, out: &Path) -> Result<(String, String)> 
     Ok((format!("{}.toml", short(named, is_file)), text(&source, &image.config)))
 }
 
-/// `store` for `host:5000/team/store:dev` and for `images/store.tar.gz`.
+/// Returns an image's base name: `store` for `host:5000/team/store:dev` or `images/store.tar.gz`.
 fn short(named: &str, is_file: bool) -> &str {
     let last = named.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
     let ends = |letter| if is_file { letter == '.' } else { letter == ':' || letter == '@' };

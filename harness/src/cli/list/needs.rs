@@ -1,7 +1,9 @@
-//! What a kind of fault needs from the machine, the store and the run, for `squall list faults`.
+//! Describes what each kind of fault requires from the machine, the store and the run, for
+//! `squall list faults`.
 //!
-//! No fault is named here. The answers come from what a run consults: the fault's [`Mechanism`] and
-//! cgroup controller, the catalogue of `squall doctor`, and [`Abilities::refuses`] for links.
+//! No fault is hard-coded here. The requirements come from the same sources that a run consults:
+//! the fault's [`Mechanism`] and cgroup controller, the catalogue of `squall doctor`, and
+//! [`Abilities::refuses`] for link faults.
 
 use squall_nemeses::link::Quality;
 use squall_nemeses::links::{Abilities, Shaping};
@@ -10,14 +12,14 @@ use squall_nemeses::{Dice, FaultInfo, Mechanism, clock};
 use crate::doctor::{Feature, Need};
 use crate::seed::generator;
 
-/// How many faults of a kind are generated to cover its variants, such as loss in bursts.
+/// Number of faults generated per kind to cover its variants, such as bursty loss.
 const SAMPLES: usize = 64;
 
-/// The features that decide the [`Abilities`] of the `kernel` network, with their names. Either
-/// variant of iptables can be the packet filter.
+/// Names of the features that determine the [`Abilities`] of the `kernel` network. Either variant
+/// of iptables can serve as the packet filter.
 const KERNEL_FEATURES: [&str; 4] = ["netem", "NFQUEUE", "tbf", "iptables"];
 
-/// The lines below a fault's description.
+/// Returns the lines of requirements printed below a fault's description.
 pub(super) fn lines(info: &FaultInfo) -> Vec<String> {
     let machine = of_machine(info).unwrap_or_else(|| "nothing extra".into());
     let abilities: Vec<String> = info.needs.iter().map(ToString::to_string).collect();
@@ -37,7 +39,7 @@ pub(super) fn lines(info: &FaultInfo) -> Vec<String> {
         .collect()
 }
 
-/// What the machine must have beyond the sandbox that every run needs.
+/// Describes the machine features that a fault needs beyond the sandbox of every run.
 fn of_machine(info: &FaultInfo) -> Option<String> {
     match info.mechanism {
         Mechanism::Cuts => Some(to_cut_links()),
@@ -56,8 +58,8 @@ fn to_cut_links() -> String {
     listed(&features.map(|feature| feature.name().to_owned()).collect::<Vec<_>>(), "or")
 }
 
-/// The `switch` network can do everything; the `kernel` network needs one of the smallest sets of
-/// features with which it refuses no variant of the fault.
+/// Lists the alternative features that can inject a link fault: TUN for the `switch` network, which
+/// supports everything, or each minimal set with which the `kernel` network supports all variants.
 fn to_degrade_links(info: &FaultInfo) -> String {
     let mut ways = vec!["TUN (/dev/net/tun)".to_owned()];
     // With failure domains, the `kernel` network only cuts links: see `plan::only_cuts`.
@@ -82,7 +84,7 @@ fn to_degrade_links(info: &FaultInfo) -> String {
     listed(&ways, "or")
 }
 
-/// What faults of this kind ask of links.
+/// Samples the link qualities that faults of this kind request.
 fn qualities(info: &FaultInfo) -> Vec<Quality> {
     let nodes = ["n1", "n2", "n3"].map(String::from);
     let mut rng = generator(0, "list");
@@ -90,7 +92,7 @@ fn qualities(info: &FaultInfo) -> Vec<Quality> {
     (0..SAMPLES).filter_map(|_| (info.draw)(&mut dice).quality()).collect()
 }
 
-/// The `kernel` network of a machine that has a set of [`KERNEL_FEATURES`], one bit for each.
+/// Returns the abilities of the `kernel` network, given a bit mask over [`KERNEL_FEATURES`].
 fn abilities(set: u8) -> Abilities {
     let [no_netem, no_queue, no_buckets, no_filters] =
         [0, 1, 2, 3].map(|bit| (set >> bit & 1 == 0).then(String::new));
@@ -98,7 +100,7 @@ fn abilities(set: u8) -> Abilities {
     Abilities { shaping, no_netem, no_buckets, no_filters, no_queue }
 }
 
-/// `a, b or c`.
+/// Joins items into a list such as `a, b or c`.
 fn listed(items: &[String], conjunction: &str) -> String {
     match items {
         [first @ .., last] if !first.is_empty() => {
@@ -152,7 +154,7 @@ mod tests {
         );
     }
 
-    /// A kind without a quality would be listed as if it only cut links.
+    /// A fault kind without a link quality would be listed as if it only cut links.
     #[test]
     fn every_generated_link_fault_has_a_quality() {
         let of_links = FAULTS.iter().filter(|info| info.mechanism == Mechanism::Links);

@@ -1,4 +1,5 @@
-//! One line per case: the step that failed, its error, the machine, the advice.
+//! Tests of the doctor's remedies. Each case gives a failed step, its error, the host and the
+//! expected commands.
 
 use super::*;
 use crate::doctor::host::Distribution;
@@ -17,7 +18,7 @@ fn container() -> Host {
     Host { euid: 0, container: Some("docker".to_owned()), seccomp_filter: true, ..user() }
 }
 
-/// The commands advised for a step that failed with `errno`.
+/// Asserts which commands are advised for a step that failed with `errno`.
 fn check(mechanism: Feature, step: &str, errno: Errno, host: &Host, expected: &[&str]) {
     let explanation = explain(mechanism, &Failure::refused(step, errno), host);
     assert!(explanation.reason.contains(&format!("{errno:?}")), "{explanation:?}");

@@ -1,9 +1,9 @@
-//! Control groups, both versions: a group `squall-doctor-<pid>` is made below our own, a process
-//! joins it, both go away.
+//! Probes cgroup v1 and v2: creates a child cgroup `squall-doctor-<pid>`, moves a process into it,
+//! and removes both.
 //!
-//! The one thing a probe makes on the host, because cgroups have no private form; so it is removed
-//! here, by the parent (`sweep`) if this process was killed in between, and by the next probe
-//! (`remove_of_the_dead`) if the parent was killed too.
+//! Cgroups cannot be made private, so this is the only probe that changes the host. If the probe is
+//! killed, its parent removes the cgroup (`remove_probe_cgroups`); if both are killed, the next
+//! probe does (`remove_stale_cgroups`).
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use squall_nemeses::limits::place::places;
 
 use super::{Failure, Step, process};
 
-/// 500 ms: the kernel lets go of a group a moment after its last process was reaped.
+/// The kernel releases a cgroup only shortly after its last process has been reaped.
 const REMOVED_WITHIN: Duration = Duration::from_millis(500);
 
 const GROUP_PREFIX: &str = "squall-doctor-";
@@ -54,8 +54,7 @@ pub(super) fn v2() -> Result<String, Failure> {
     })
 }
 
-/// Removes what the probe of process `pid` may have left behind, in every hierarchy. Finding
-/// nothing is the usual case.
+/// Removes any cgroups that the probe process `pid` left behind, in every hierarchy.
 pub(in crate::doctor) fn sweep(pid: u32) {
     for v2 in [false, true] {
         for place in places(v2).unwrap_or_default() {
@@ -88,13 +87,14 @@ fn remove_of_the_dead(folder: &Path) {
             .and_then(|name| name.strip_prefix(GROUP_PREFIX))
             .and_then(|pid| pid.parse::<u32>().ok());
         if pid.is_some_and(|pid| !Path::new(&format!("/proc/{pid}")).exists()) {
-            // One try: a group that is in use after all refuses.
+            // No retry: removal fails if the cgroup is still in use.
             let _ = fs::remove_dir(entry.path());
         }
     }
 }
 
-/// Moving a process is what needs a delegated subtree: making a folder alone proves too little.
+/// Moves a helper process into the cgroup. Unlike creating the directory, this requires a delegated
+/// subtree.
 fn join(group: &Path) -> Result<(), Failure> {
     let sleeper = process::start_sleeper()?;
     let joined = inherit_cpus(group)
@@ -105,7 +105,7 @@ fn join(group: &Path) -> Result<(), Failure> {
     joined
 }
 
-/// A new group of the v1 cpuset hierarchy has no CPU and takes no process until it is given some.
+/// Copies the parent's CPUs and memory nodes; a v1 cpuset accepts no process without them.
 fn inherit_cpus(group: &Path) -> std::io::Result<()> {
     for file in ["cpuset.cpus", "cpuset.mems"] {
         let (own, parent) = (group.join(file), group.with_file_name(file));

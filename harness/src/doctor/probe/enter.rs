@@ -1,8 +1,9 @@
-//! Into namespaces, as a run does it: a user namespace first (root maps the ids 0-65535, anybody
-//! else one), and, where that is refused and we are root, without it (architecture.md section 3).
+//! Enters namespaces the way a run does. The user namespace comes first: root maps IDs 0-65535,
+//! other users map a single ID. If that is refused, root continues without a user namespace
+//! (architecture.md section 3).
 //!
-//! Root's range is written by a forked helper that stayed outside: after `unshare` the process
-//! itself may map its own id only.
+//! Root's ID range is written by a forked helper outside the namespace, because after `unshare` a
+//! process may map only its own ID.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -15,32 +16,30 @@ use super::fork;
 use super::{Failure, Step};
 use crate::image::users::{self, Refusal};
 
-/// Enters a user namespace if possible, else (root) none, then a mount namespace and the namespaces
-/// `flags`.
+/// Enters a user namespace (optional for root), a mount namespace and the namespaces in `flags`.
 ///
-/// A failure of what `user-namespace` probes too has the stage
-/// [`Stage::Enter`](super::Stage::Enter); a refused namespace of `flags` is the caller's own
-/// failure.
+/// Failures in the first two, which the `user-namespace` probe also covers, have the kind
+/// [`ProbeFailureKind::Enter`](super::ProbeFailureKind::Enter). A failure in `flags` is attributed
+/// to the calling probe.
 pub(super) fn sandbox(flags: CloneFlags) -> Result<(), Failure> {
     let was_root = geteuid().is_root();
     match user_namespace() {
         Err(failure) if !was_root => return Err(failure.while_entering()),
-        // Root goes on without one.
+        // Root continues without a user namespace.
         Ok(_) | Err(_) => {}
     }
     private_mount_namespace().map_err(Failure::while_entering)?;
     others(flags)
 }
 
-/// The probe `user-namespace`: AppArmor may let `unshare` pass and refuse the maps or the first
-/// mount.
+/// Probes user namespaces. AppArmor may allow `unshare` but deny the ID maps or the first mount.
 pub(super) fn user_namespace_and_mount() -> Result<String, Failure> {
     let ids = user_namespace()?;
     private_mount_namespace()?;
     Ok(ids.to_owned())
 }
 
-/// The probe `plain-namespaces`.
+/// Probes namespaces without a user namespace, which only root can create.
 pub(super) fn plain_namespaces() -> Result<String, Failure> {
     private_mount_namespace()?;
     others(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWPID)?;
@@ -53,7 +52,7 @@ fn private_mount_namespace() -> Result<(), Failure> {
         .step("cannot make mounts private")
 }
 
-/// One call per kind, so that a failure names the kind.
+/// Unshares the namespaces in `flags` one at a time, so that a failure names the namespace type.
 fn others(flags: CloneFlags) -> Result<(), Failure> {
     for (flag, step) in [
         (CloneFlags::CLONE_NEWNET, "unshare(NEWNET)"),
@@ -68,7 +67,7 @@ fn others(flags: CloneFlags) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The probe `other-users`.
+/// Probes whether users other than root can be mapped into the user namespace.
 pub(super) fn other_users() -> Result<String, Failure> {
     if !geteuid().is_root() {
         users::enter().map_err(|refusal| match refusal {
@@ -85,7 +84,7 @@ pub(super) fn other_users() -> Result<String, Failure> {
     Err(Failure::said("uid_map", "only root is mapped in this user namespace"))
 }
 
-/// Enters a user namespace in which we are root; says which ids it has.
+/// Enters a user namespace as root and returns a description of the mapped IDs.
 fn user_namespace() -> Result<&'static str, Failure> {
     let (uid, gid) = (geteuid(), getegid());
     if !uid.is_root() {
@@ -108,7 +107,7 @@ fn user_namespace() -> Result<&'static str, Failure> {
         Ok(String::new())
     })?;
     let entered = unshare(CloneFlags::CLONE_NEWUSER).step("unshare(NEWUSER)");
-    // Told in both cases: the helper must end before this process goes on.
+    // Notify the helper even on failure, because it must exit before this process continues.
     fs::File::from(go_writer)
         .write_all(&[u8::from(entered.is_ok())])
         .step("cannot notify the process that writes the ID maps")?;
@@ -116,7 +115,7 @@ fn user_namespace() -> Result<&'static str, Failure> {
     entered?;
     match mapped {
         Ok(_) => Ok("IDs 0-65535 are mapped"),
-        // Root that owns fewer ids itself (a container, a nested namespace) still has its own.
+        // In a container or nested namespace, root may own fewer IDs, but can still map its own.
         Err(_) => map_one(uid.as_raw(), gid.as_raw()),
     }
 }

@@ -1,4 +1,4 @@
-//! Mounts that only the run sees: bind, tmpfs, recursive read-only, FUSE.
+//! Probes private mounts: bind mounts, tmpfs, recursive read-only mounts and FUSE.
 
 use std::fs::{self, OpenOptions};
 use std::path::Path;
@@ -10,8 +10,7 @@ use squall_nemeses::disk;
 
 use super::{Failure, Step, enter};
 
-/// Where the probes mount: exists everywhere, and what they mount there is seen by this process
-/// alone.
+/// Mount point for the probes. It exists on every host, and only this process sees the mounts.
 pub(super) const PLACE: &str = "/tmp";
 
 pub(super) fn private_mounts() -> Result<String, Failure> {
@@ -31,7 +30,7 @@ pub(super) fn tmpfs() -> Result<String, Failure> {
 
 pub(super) fn read_only_tree() -> Result<String, Failure> {
     enter::sandbox(CloneFlags::empty())?;
-    // A mount below the root that is writable for sure, so that the recursion is seen to reach it.
+    // Add a submount that is certainly writable, to verify that the change is recursive.
     mount_tmpfs()?;
     let file = format!("{PLACE}/written");
     fs::write(&file, "squall").step("cannot write to the tmpfs")?;
@@ -46,8 +45,8 @@ pub(super) fn read_only_tree() -> Result<String, Failure> {
     }
 }
 
-/// As far as FUSE goes without a server: the kernel queues its first request at mount and waits for
-/// nobody.
+/// Mounts and unmounts FUSE without a server. The mount does not block, because the kernel only
+/// queues its first request.
 pub(super) fn fuse() -> Result<String, Failure> {
     enter::sandbox(CloneFlags::empty())?;
     let device = OpenOptions::new()
@@ -60,7 +59,7 @@ pub(super) fn fuse() -> Result<String, Failure> {
     Ok(String::new())
 }
 
-/// A device file that is not there is absent; any other failure is a refusal.
+/// Classifies an error from opening a device file as missing (`NotFound`) or refused.
 pub(super) fn device_failure(path: &str, error: &std::io::Error) -> Failure {
     if error.kind() == std::io::ErrorKind::NotFound {
         Failure::absent(path)

@@ -1,5 +1,5 @@
-//! A forked helper of a probe: some things need a second process (pid 1 of a pid namespace, a writer
-//! of id maps that stayed outside). Its answer comes back through a pipe.
+//! Forks helper processes for probes that need one, such as pid 1 of a pid namespace or a writer of
+//! ID maps. A helper returns its result through a pipe.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -15,10 +15,10 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use super::{Failure, Step};
 use crate::codec;
 
-/// 64 KiB: a helper answers with one short line; more means that something else writes.
+/// A helper's result is one short line; more output means that another writer has the pipe.
 const ANSWER_BYTES_MAX: u64 = 64 * 1024;
 
-/// A helper that was started and must be joined.
+/// A forked helper process, which must be joined.
 #[must_use]
 pub(super) struct Helper {
     pid: Pid,
@@ -39,15 +39,14 @@ pub(super) fn start(work: impl FnOnce() -> Result<String, Failure>) -> Result<He
                 .unwrap_or_else(|_| Err(Failure::said("helper", "panicked")));
             let line = codec::json(&result);
             let written = File::from(writer).write_all(line.as_bytes());
-            // Not back into the caller's frames: that is the parent's life.
+            // Exit here: the child must not return into the parent's stack frames.
             std::process::exit(if written.is_ok() { 0 } else { 1 })
         }
     }
 }
 
-/// Asks the kernel to end this helper together with its probe, and looks whether the probe ended
-/// before that.
-/// The pipe tells, because `getppid` is always 0 in a new pid namespace.
+/// Sets the parent-death signal and returns true if the parent has already exited. Polls the pipe,
+/// because `getppid` always returns 0 in a new pid namespace.
 fn is_orphan(writer: &OwnedFd) -> bool {
     let asked = nix::sys::prctl::set_pdeathsig(Signal::SIGKILL);
     let mut entry = [PollFd::new(writer, PollFlags::empty())];
@@ -55,18 +54,18 @@ fn is_orphan(writer: &OwnedFd) -> bool {
     asked.is_err() || polled.is_err() || entry[0].revents().contains(PollFlags::ERR)
 }
 
-/// Runs `work` in a forked child and gives back its answer.
+/// Runs `work` in a forked child and returns its result.
 pub(super) fn run(work: impl FnOnce() -> Result<String, Failure>) -> Result<String, Failure> {
     start(work)?.join()
 }
 
 impl Helper {
-    /// Its process id, as seen by the caller.
+    /// Returns the helper's pid in the caller's pid namespace.
     pub(super) fn pid(&self) -> Pid {
         self.pid
     }
 
-    /// Waits for its end and gives back its answer.
+    /// Waits for the helper to exit and returns its result.
     pub(super) fn join(self) -> Result<String, Failure> {
         let pid = self.pid;
         let answer = self.answer();
@@ -74,7 +73,7 @@ impl Helper {
         answer
     }
 
-    /// The answer alone, for a helper that was reaped already.
+    /// Reads the helper's result from the pipe without reaping the process.
     pub(super) fn answer(self) -> Result<String, Failure> {
         let mut line = Vec::new();
         self.answer
@@ -85,7 +84,7 @@ impl Helper {
             .unwrap_or_else(|_| Err(Failure::said("helper", "exited without reporting a result")))
     }
 
-    /// Waits for its end, for a helper that is killed and never answers.
+    /// Reaps a helper that was killed and therefore sends no result.
     pub(super) fn wait(self) -> Result<(), Failure> {
         reap(self.pid)
     }
@@ -100,8 +99,8 @@ fn reap(pid: Pid) -> Result<(), Failure> {
     }
 }
 
-/// Forks if this process has one thread, else refuses with `EDEADLK` (a lock held by another thread
-/// would stay held in the child).
+/// Forks, or fails with `EDEADLK` if this process has several threads: a lock held by another
+/// thread would stay locked in the child.
 #[allow(unsafe_code, reason = "fork has no safe form; a pid namespace and a map writer need one")]
 fn fork_single_threaded() -> nix::Result<ForkResult> {
     let n_threads = std::fs::read_dir("/proc/self/task").map_err(|_| Errno::ENOENT)?.count();

@@ -1,8 +1,7 @@
-//! The probes: each does its mechanism for real, inside namespaces of its own where that is
-//! possible, and says what happened.
+//! Tests each feature by actually using it, inside private namespaces where possible.
 //!
-//! Main decision: a probe may leave its process in any state (other namespaces, mounts,
-//! descriptors), because the process ends right after. So a process runs exactly one probe.
+//! A probe may leave its process in any state (namespaces, mounts, descriptors), so each process
+//! runs exactly one probe and then exits.
 
 mod cgroup;
 mod enter;
@@ -26,51 +25,50 @@ use squall_nemeses::links::BackEnd;
 
 use super::mechanism::Feature;
 
-/// What one probe found; the child prints it as one line of JSON on stdout.
+/// Result of a probe, which the probe process prints to stdout as one line of JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ProbeOutcome {
-    /// It was done, and it had its effect.
+    /// The feature was used and had the expected effect.
     Works {
-        /// Which variant, version or part was found; may be empty.
+        /// The variant or version that was found; may be empty.
         detail: String,
     },
-    /// It was refused.
+    /// The feature could not be used.
     Fails(Failure),
 }
 
-/// Where a probe failed, and how.
+/// The step at which a probe failed, and the error.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    /// Which kind of failure.
+    /// Category of the failure.
     pub stage: Stage,
-    /// What was being done, for example `mount tmpfs`; for [`Stage::Absent`] the thing that is
-    /// absent.
+    /// The step that failed, such as `mount tmpfs`. For [`ProbeFailureKind::Absent`], the missing
+    /// program or file.
     pub step: String,
-    /// The kernel's error number, if it gave one.
+    /// The errno, if a system call failed.
     pub errno: Option<i32>,
-    /// What a program or the kernel said about it, if anything.
+    /// Error message from a program or the kernel; may be empty.
     pub said: String,
 }
 
-/// The kind of a probe's failure: decides which mends can help.
+/// Category of a probe failure, which determines the remedies that can help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Stage {
-    /// The namespaces in which the mechanism is tried could not be made.
+    /// The namespaces in which the feature is tested could not be created.
     Enter,
-    /// The mechanism itself was refused.
+    /// The kernel or a program refused the feature itself.
     Refused,
-    /// A program or a device file is not there.
+    /// A program or device file is missing.
     Absent,
-    /// The probe did not end within its time limit.
+    /// The probe exceeded its time limit.
     TimedOut,
-    /// The probe's process did not answer (a panic, a signal, no such executable).
+    /// The probe process printed no result (panic, signal or missing executable).
     NoAnswer,
 }
 
 impl Failure {
-    /// A step refused by the kernel.
     pub(super) fn refused(step: impl Into<String>, errno: Errno) -> Failure {
         Failure {
             stage: Stage::Refused,
@@ -80,12 +78,12 @@ impl Failure {
         }
     }
 
-    /// A step that had no effect, or that a program refused in its own words.
+    /// Creates a failure without an errno: the step had no effect, or a program printed an error.
     pub(super) fn said(step: impl Into<String>, said: impl Into<String>) -> Failure {
         Failure { stage: Stage::Refused, step: step.into(), errno: None, said: said.into() }
     }
 
-    /// A program or a file that is not there.
+    /// Creates a failure for a missing program or file.
     pub(super) fn absent(thing: impl Into<String>) -> Failure {
         Failure { stage: Stage::Absent, step: thing.into(), errno: None, said: String::new() }
     }
@@ -130,7 +128,7 @@ impl From<squall_nemeses::Error> for Failure {
     }
 }
 
-/// Turns the result of a system call into one that names the step.
+/// Converts the error of a system call into a `ProbeFailure` that names the failed step.
 trait Step<T> {
     fn step(self, step: &str) -> Result<T, Failure>;
 }
@@ -153,23 +151,22 @@ impl<T> Step<T> for std::io::Result<T> {
     }
 }
 
-/// 20 s: more than any time limit a parent sets; ends a probe whose parent was killed before it
-/// could ask to be told.
+/// Longer than any parent's time limit. Ends a probe whose parent was killed before the probe could
+/// set its parent-death signal.
 const LONGEST_LIFE_S: u32 = 20;
 
-/// The probe of what the kernel's network can do to links, which answers with
-/// [`squall_nemeses::links::Abilities`] as JSON: no part of the report.
+/// Name of the probe that prints the link faults that the kernel supports, as
+/// [`squall_nemeses::links::Abilities`] in JSON. It does not appear in the report.
 pub(super) const LINKS: &str = "links";
 
-/// What a process whose monotonic clock is shifted answers to the probe that started it.
+/// Name of the helper probe that prints its monotonic clock, to verify a clock offset.
 const MONOTONIC: &str = "monotonic";
 
-/// The same for a wall clock.
+/// Name of the helper probe that prints its wall clock, to verify a clock offset.
 const WALL_CLOCK: &str = "wall-clock";
 
-/// Runs the probe of that name **in this process**, which must be a fresh, single-threaded one that
-/// ends right after: the probe may leave it in other namespaces. An unknown name is a failure, not
-/// a panic.
+/// Runs the probe called `name` **in this process**, which must be single-threaded and exit right
+/// afterwards, since the probe may change its namespaces. An unknown name yields a failure.
 pub fn run_probe(name: &str) -> ProbeOutcome {
     let mechanism = Feature::from_name(name);
     let work: &dyn Fn() -> Result<String, Failure> = match (mechanism, name) {
@@ -180,11 +177,10 @@ pub fn run_probe(name: &str) -> ProbeOutcome {
         (None, _) => return ProbeOutcome::Fails(Failure::absent(format!("probe `{name}`"))),
     };
     nix::unistd::alarm::set(LONGEST_LIFE_S);
-    // A probe of cgroups has something to put away, so it ends by itself, a moment after its
-    // parent.
+    // A cgroup probe must clean up, so it is left to finish even if its parent dies.
     if !matches!(mechanism, Some(Feature::CgroupV1 | Feature::CgroupV2)) {
-        // Best effort: the alarm above is the backstop where the kernel forgets this at a change of
-        // credentials.
+        // Best effort: a credential change clears the parent-death signal; the alarm is the
+        // backstop.
         let _ = nix::sys::prctl::set_pdeathsig(Signal::SIGKILL);
     }
     match work() {

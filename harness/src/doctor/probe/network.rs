@@ -1,4 +1,4 @@
-//! The network of a run: namespaces, veth pairs, forwarding, TUN.
+//! Probes network namespaces, veth pairs, VXLAN, IP forwarding and TUN.
 
 use std::fs::{self, OpenOptions};
 use std::net::Ipv4Addr;
@@ -28,7 +28,7 @@ pub(super) fn veth() -> Result<String, Failure> {
     Ok(String::new())
 }
 
-/// A device over a veth link, with a peer.
+/// Creates a VXLAN device with one peer on top of a veth link.
 pub(super) fn vxlan() -> Result<String, Failure> {
     enter::sandbox(CloneFlags::CLONE_NEWNET)?;
     let other = netns::new_namespace()?;
@@ -43,7 +43,7 @@ pub(super) fn vxlan() -> Result<String, Failure> {
     Ok(String::new())
 }
 
-/// Through a fresh /proc, as in a run: a container's /proc/sys is read-only.
+/// Enables IP forwarding through a new /proc mount, since a container's /proc/sys is read-only.
 pub(super) fn forwarding() -> Result<String, Failure> {
     enter::sandbox(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWPID)?;
     fork::run(|| {

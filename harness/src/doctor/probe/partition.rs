@@ -1,5 +1,4 @@
-//! Ways to cut links, each opened and tried by the code that a run uses; and the queue that
-//! iptables can feed.
+//! Probes the partition back ends, using the same code as a run, and also NAT and NFQUEUE.
 
 use std::io::Write;
 use std::net::Ipv4Addr;
@@ -19,7 +18,7 @@ use super::program::{base_name, find, said};
 use super::{Failure, Step, enter, fork, process};
 use crate::codec;
 
-/// Opens the back end in an own network namespace, which makes it take, list and lose a cut.
+/// Opens the back end in a private network namespace, which adds, lists and removes a test rule.
 pub(super) fn cuts(back_end: BackEnd) -> Result<String, Failure> {
     as_in_a_run(|| match Links::open(netns::own_namespace()?, Some(back_end), &program_folders()) {
         Ok(_) => Ok(String::new()),
@@ -27,7 +26,7 @@ pub(super) fn cuts(back_end: BackEnd) -> Result<String, Failure> {
     })
 }
 
-/// What can be done to links here beside cuts: a whole router's worth of it, in JSON.
+/// Returns, as JSON, the link faults other than partitions that the kernel supports.
 pub(super) fn links() -> Result<String, Failure> {
     as_in_a_run(|| {
         let mut links = Links::open(netns::own_namespace()?, None, &program_folders())?;
@@ -36,13 +35,12 @@ pub(super) fn links() -> Result<String, Failure> {
     })
 }
 
-/// Puts a balancer in front of a node that is nowhere, and lets it lose its flow table and its
-/// ports.
+/// Sets up a load balancer for a dummy node, flushes its conntrack table and exhausts its ports.
 pub(super) fn nat() -> Result<String, Failure> {
     as_in_a_run(|| {
         let setup = Setup {
             router: netns::own_namespace()?,
-            // The network for documentation (RFC 5737).
+            // An address range reserved for documentation (RFC 5737).
             address: Ipv4Addr::new(192, 0, 2, 1),
             port: 7000,
             nodes: sorting::map([("n1".into(), Ipv4Addr::new(192, 0, 2, 2))]),
@@ -60,7 +58,7 @@ pub(super) fn nat() -> Result<String, Failure> {
     })
 }
 
-/// What `error` says about the one back end that was asked for.
+/// Converts the part of `error` that concerns `back_end` into a probe failure.
 fn unusable(back_end: BackEnd, error: &str) -> Failure {
     let reason = error.rsplit_once(&format!("{back_end}: ")).map_or(error, |(_, reason)| reason);
     if reason.ends_with("is not installed") {
@@ -72,7 +70,7 @@ fn unusable(back_end: BackEnd, error: &str) -> Failure {
 const QUEUE_RULES: &str =
     "*filter\n:SQUALL-DOCTOR - [0:0]\n-A SQUALL-DOCTOR -j NFQUEUE --queue-num 0\nCOMMIT\n";
 
-/// A rule that feeds queue 0, and a socket that listens to it.
+/// Loads a rule that sends packets to netfilter queue 0 and binds a socket to that queue.
 pub(super) fn nfqueue() -> Result<String, Failure> {
     let program = find("iptables-legacy-restore").or_else(|_| find("iptables-nft-restore"))?;
     as_in_a_run(|| {
@@ -82,8 +80,8 @@ pub(super) fn nfqueue() -> Result<String, Failure> {
     })
 }
 
-/// Own network and pid namespace, fresh /proc (settings are written below it), private /run (the
-/// legacy variant locks a file there).
+/// Runs `work` in new network and pid namespaces, with a new /proc (for sysctls) and a private /run
+/// (for the lock file of iptables-legacy).
 fn as_in_a_run(work: impl FnOnce() -> Result<String, Failure>) -> Result<String, Failure> {
     enter::sandbox(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWPID)?;
     fork::run(|| {
@@ -104,15 +102,14 @@ fn load(program: &Path, rules: &str) -> Result<(), Failure> {
         .spawn()
         .step(&format!("cannot run {}", program.display()))?;
     let mut stdin = child.stdin.take().expect("stdin was asked to be a pipe");
-    // A program that refuses early closes the pipe; what it says is worth more than the broken
-    // pipe.
+    // Ignore a broken pipe: if the program exits early, its own error message is more useful.
     let _ = stdin.write_all(rules.as_bytes());
     drop(stdin);
     let output = child.wait_with_output().step(&step)?;
     if output.status.success() { Ok(()) } else { Err(Failure::said(step, said(&output))) }
 }
 
-// linux/netfilter/nfnetlink_queue.h
+// Constants from linux/netfilter/nfnetlink_queue.h.
 const SUBSYSTEM: u16 = 3;
 const CONFIGURE: u16 = 2;
 const COMMAND: u16 = 1;

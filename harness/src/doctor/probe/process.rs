@@ -1,4 +1,4 @@
-//! Processes: pid and time namespaces, pidfds, ptrace.
+//! Probes pid namespaces, time namespaces, pidfds and ptrace.
 
 use std::fs;
 use std::io::Read;
@@ -22,16 +22,16 @@ use crate::codec;
 use crate::sandbox::time;
 use crate::supervise::spawn_unblocked;
 
-/// 1 s: a killed process is gone within milliseconds; the whole probe has 3 s.
+/// A killed process exits within milliseconds, and the whole probe must finish in 3 s.
 const GONE_WITHIN: Duration = Duration::from_secs(1);
 
-/// A thousand seconds: no machine under test is off by that much between two readings.
+/// Clock offset to test with, far larger than any real delay between two clock readings.
 const SHIFT_S: i64 = 1000;
 
-/// 100 s: a probe has 20 s to live.
+/// Allowed error in the measured clock offset; a probe runs for at most 20 s.
 const READ_WITHIN_S: u64 = 100;
 
-/// The step that containers refuse by covering parts of /proc; several probes need it.
+/// Name of the step, shared by several probes, that fails when a container masks parts of /proc.
 pub(in crate::doctor) const MOUNT_PROC: &str = "cannot mount /proc";
 
 pub(super) fn pid_namespace() -> Result<String, Failure> {
@@ -55,7 +55,8 @@ pub(super) fn mount_proc() -> Result<(), Failure> {
     mount(Some("proc"), "/proc", Some("proc"), flags, None::<&str>).step(MOUNT_PROC)
 }
 
-/// The child is started as a node's first process is: some kernels refuse another way.
+/// Probes time namespaces. The child is spawned like a node's first process, because some kernels
+/// refuse other methods.
 pub(super) fn time_namespace() -> Result<String, Failure> {
     enter::sandbox(CloneFlags::empty())?;
     time::separate().step("unshare(NEWTIME)")?;
@@ -68,7 +69,7 @@ pub(super) fn time_namespace() -> Result<String, Failure> {
     is_ahead(&said, monotonic_s(), "cannot verify the shifted monotonic clock")
 }
 
-/// What the monotonic clock of this process shows, in seconds.
+/// Returns the monotonic clock of this process in seconds, as text.
 pub(super) fn monotonic() -> Result<String, Failure> {
     Ok(monotonic_s().to_string())
 }
@@ -89,7 +90,7 @@ pub(super) fn pidfd() -> Result<String, Failure> {
     done.map(|()| String::new())
 }
 
-/// A helper that does nothing until it is killed.
+/// Forks a helper that sleeps until it is killed.
 pub(super) fn start_sleeper() -> Result<Helper, Failure> {
     fork::start(|| {
         loop {
@@ -115,8 +116,8 @@ fn kill_by_pidfd(pid: rustix::process::Pid) -> Result<(), Failure> {
     }
 }
 
-/// Starts a program whose wall clock is moved, as a node's is, and lets it read its clock. All of it
-/// ends with the first process of its namespace: a traced program could stand still for ever.
+/// Runs a traced program with a wall-clock offset, as for a node, and verifies the time it reads.
+/// Uses a pid namespace so that a tracee that stays stopped is killed with the namespace.
 pub(super) fn ptrace() -> Result<String, Failure> {
     enter::sandbox(CloneFlags::CLONE_NEWPID)?;
     fork::run(|| {
@@ -146,7 +147,7 @@ fn read_moved_clock() -> Result<String, Failure> {
     is_ahead(&said, wall_s(), "cannot verify the shifted wall clock")
 }
 
-/// What the wall clock of this process shows, in seconds.
+/// Returns the wall clock of this process in seconds, as text.
 pub(super) fn wall_clock() -> Result<String, Failure> {
     Ok(wall_s().to_string())
 }
@@ -155,8 +156,8 @@ fn wall_s() -> i64 {
     rustix::time::clock_gettime(rustix::time::ClockId::Realtime).tv_sec
 }
 
-/// Whether a process that was asked for its clock saw it shifted. It read the clock at most some
-/// seconds before or after `true_s`.
+/// Checks that the clock reading in a child's `output` is `CLOCK_OFFSET_S` ahead of `true_s`,
+/// allowing for the delay between the two readings.
 fn is_ahead(said: &[u8], true_s: i64, step: &str) -> Result<String, Failure> {
     let shown_s = match codec::from_bytes(said) {
         Ok(ProbeOutcome::Works { detail }) => detail.parse::<i64>().ok(),

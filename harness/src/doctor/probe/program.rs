@@ -1,5 +1,5 @@
-//! Programs of the installation: found in PATH or the system folders, and asked for their version
-//! (a file that does not run is no program).
+//! Probes installed programs: finds each in PATH or the system directories, and queries its version
+//! to verify that it runs.
 
 use std::env;
 use std::ffi::OsStr;
@@ -9,10 +9,10 @@ use std::process::{Command, Output, Stdio};
 
 use super::{Failure, Step};
 
-/// Where system tools live even if an ordinary user's PATH leaves it out (Debian).
+/// Directories of system tools, which an ordinary user's PATH may omit (as on Debian).
 const SYSTEM_FOLDERS: [&str; 4] = ["/usr/local/sbin", "/usr/sbin", "/sbin", "/usr/bin"];
 
-/// 300 characters: what a program says about a failure, cut to what a report can show.
+/// Maximum length of a program's error message in the report.
 const SAID_CHARS_MAX: usize = 300;
 
 pub(super) fn user_mode_linux() -> Result<String, Failure> {
@@ -40,7 +40,7 @@ fn version(program: PathBuf, argument: &str) -> Result<String, Failure> {
     Ok(format!("{first} at {shown}"))
 }
 
-/// The path of an executable file of that name.
+/// Searches PATH and the system directories for an executable called `name`.
 pub(super) fn find(name: &str) -> Result<PathBuf, Failure> {
     let path = env::var_os("PATH").unwrap_or_default();
     let folders = env::split_paths(&path).chain(SYSTEM_FOLDERS.iter().map(PathBuf::from));
@@ -55,8 +55,7 @@ fn is_executable(file: &Path) -> bool {
         .is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
 }
 
-/// What a failed program said: its errors, else its output, else its exit status; cleaned for a
-/// terminal.
+/// Returns a failed program's stderr, else its stdout, else its exit status, as one printable line.
 pub(super) fn said(output: &Output) -> String {
     let spoken = [&output.stderr, &output.stdout]
         .into_iter()
@@ -73,13 +72,11 @@ pub(super) fn said(output: &Output) -> String {
         .collect()
 }
 
-/// Text without control characters other than line ends: a program's words must not reach the
-/// terminal raw.
+/// Removes control characters other than newlines, so that the output is safe to print.
 fn clean(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).chars().filter(|c| *c == '\n' || !c.is_control()).collect()
 }
 
-/// The last part of a program's path.
 pub(super) fn base_name(path: &Path) -> String {
     path.file_name().unwrap_or(OsStr::new("")).to_string_lossy().into_owned()
 }

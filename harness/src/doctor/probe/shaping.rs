@@ -1,4 +1,4 @@
-//! Queueing disciplines, each set on the loopback interface of an own network namespace.
+//! Probes queueing disciplines by setting each on the loopback of a private network namespace.
 
 use nix::sched::CloneFlags;
 use squall_nemeses::netlink::Netlink;
@@ -22,7 +22,7 @@ pub(super) fn htb() -> Result<String, Failure> {
     set(&Qdisc::Htb)
 }
 
-/// As a run sets it.
+/// Sets `qdisc` on the loopback interface, using the same code as a run.
 fn set(qdisc: &Qdisc) -> Result<String, Failure> {
     enter::sandbox(CloneFlags::CLONE_NEWNET)?;
     let mut netlink = Netlink::open()?;

@@ -1,4 +1,5 @@
-//! An archive that the kernel unpacks (linux/Documentation/driver-api/early-userspace/buffer-format.rst).
+//! Writes cpio archives in the "newc" format of an initramfs
+//! (linux/Documentation/driver-api/early-userspace/buffer-format.rst).
 
 use std::fs::Metadata;
 use std::io::{self, Write};
@@ -10,13 +11,13 @@ const FOLDER: u32 = 0o040_000;
 const FILE: u32 = 0o100_000;
 const LINK: u32 = 0o120_000;
 
-/// What an archive says of a file beside its bytes.
+/// Mode, owner and modification time of a cpio entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct About {
     pub(super) mode: u32,
     pub(super) user: u32,
     pub(super) group: u32,
-    /// Its last change: compiled modules of Python name that of their source.
+    /// Modification time. Python's bytecode cache is valid only if its source keeps this time.
     pub(super) time_s: u32,
 }
 
@@ -31,7 +32,7 @@ impl About {
     }
 }
 
-/// Writes entries one after another. A folder comes before what is in it.
+/// Sequential writer of cpio entries. A directory must be written before its contents.
 pub(super) struct Writer<'a> {
     out: &'a mut dyn Write,
     number: u32,
@@ -54,7 +55,7 @@ impl<'a> Writer<'a> {
         self.entry(path, About { mode: FILE | about.mode, ..about }, bytes)
     }
 
-    /// Writes the entry that ends the archive.
+    /// Writes the trailer entry and flushes the archive.
     pub(super) fn end(mut self) -> io::Result<()> {
         self.entry(Path::new("TRAILER!!!"), About::of_root(0), b"")?;
         self.out.flush()
@@ -70,7 +71,8 @@ impl<'a> Writer<'a> {
         self.number += 1;
         let links = if mode & FOLDER == FOLDER { 2 } else { 1 };
         let name_size = u32::try_from(name.len() + 1).map_err(|_| too_long())?;
-        // Number, mode, user, group, links, time, size, four numbers of devices, name, sum.
+        // Header fields: inode, mode, uid, gid, nlink, mtime, size, four device numbers, name size,
+        // checksum.
         let fields =
             [self.number, mode, user, group, links, time_s, size, 0, 0, 0, 0, name_size, 0];
         self.out.write_all(b"070701")?;

@@ -1,15 +1,15 @@
-//! What belongs to a program beside its libraries: an interpreter, the files of its package, the
-//! modules of its language.
+//! Finds the files that a program needs besides shared libraries: its interpreter, the other files
+//! of its package, and Python modules.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
-/// Where Debian's package manager lists the files of each package.
+/// Directory in which dpkg lists the files of each package.
 const PACKAGES: &str = "/var/lib/dpkg/info";
 
-/// Names that no run needs: documents, tests, headers, and compilers that databases load. Of the
-/// packages of Python, those that a script imports are added one by one.
+/// Names that no run needs: documentation, tests, headers and JIT compilers of databases. Python
+/// packages are excluded here and added individually when a script imports them.
 const NOT_NEEDED: [&str; 21] = [
     "site-packages",
     "dist-packages",
@@ -34,7 +34,7 @@ const NOT_NEEDED: [&str; 21] = [
     "cmake",
 ];
 
-/// The programs that a script names in its first line: `#!/usr/bin/env python3` names two.
+/// Returns the programs in a script's shebang line; `#!/usr/bin/env python3` names two.
 pub(super) fn interpreter_of(file: &Path) -> Vec<PathBuf> {
     let mut line = String::new();
     let opened = File::open(file).map(|file| BufReader::new(file.take(256)));
@@ -50,7 +50,7 @@ pub(super) fn interpreter_of(file: &Path) -> Vec<PathBuf> {
     places.filter(|path| path.is_file()).collect()
 }
 
-/// Whether something in the folder of a program may be needed.
+/// Returns false for files that no run needs, such as documentation, headers and static libraries.
 pub(super) fn is_needed(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let is_left_out = NOT_NEEDED.contains(&&*name)
@@ -60,7 +60,7 @@ pub(super) fn is_needed(path: &Path) -> bool {
     !is_left_out
 }
 
-/// The files and folders that a program comes with, as far as they exist.
+/// Returns the existing files and directories that were installed together with `program`.
 pub(super) fn with_program(program: &Path) -> Vec<PathBuf> {
     let name = program.file_name().unwrap_or_default().to_string_lossy();
     let prefix = program.parent().filter(|folder| folder.ends_with("bin")).and_then(Path::parent);
@@ -75,8 +75,8 @@ pub(super) fn with_program(program: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// The programs of the same name that a script may choose from: Debian's `psql` starts the one in
-/// `/usr/lib/postgresql/15/bin`.
+/// Returns the programs of the same name that a wrapper script may start. For example, Debian's
+/// `psql` starts the binary in `/usr/lib/postgresql/15/bin`.
 pub(super) fn wrapped_by(script: &Path, libraries: &Path) -> Vec<PathBuf> {
     let Some(name) = script.file_name().filter(|_| !interpreter_of(script).is_empty()) else {
         return Vec::new();
@@ -89,7 +89,8 @@ pub(super) fn wrapped_by(script: &Path, libraries: &Path) -> Vec<PathBuf> {
     versions.map(|folder| folder.join("bin").join(name)).filter(|path| path.is_file()).collect()
 }
 
-/// The settings and the packages of the virtual environment that a Python is called in.
+/// Returns `pyvenv.cfg` and the `site-packages` directories if `python` is in a virtual
+/// environment.
 pub(super) fn environment_of(called: &Path) -> Option<(PathBuf, Vec<PathBuf>)> {
     let prefix = called.parent()?.parent()?;
     let settings = Some(prefix.join("pyvenv.cfg")).filter(|path| path.is_file())?;
@@ -98,12 +99,12 @@ pub(super) fn environment_of(called: &Path) -> Option<(PathBuf, Vec<PathBuf>)> {
     Some((settings, sites.filter(|site| site.is_dir()).collect()))
 }
 
-/// Where packages of a Python stand, if this program is one.
+/// Returns the `site-packages` directories of `program` if it is a Python interpreter.
 pub(super) fn sites_of(program: &Path) -> Vec<PathBuf> {
     let name = program.file_name().unwrap_or_default().to_string_lossy();
     let prefix = program.parent().and_then(Path::parent);
     let Some(prefix) = prefix.filter(|_| name.starts_with("python3.")) else { return Vec::new() };
-    // The last two are Debian's.
+    // The last two paths are specific to Debian.
     let places = [
         prefix.join("lib").join(&*name).join("site-packages"),
         prefix.join("lib/python3/dist-packages"),
@@ -112,7 +113,8 @@ pub(super) fn sites_of(program: &Path) -> Vec<PathBuf> {
     places.into_iter().filter(|place| place.is_dir()).collect()
 }
 
-/// The packages that a Python script imports: `yaml` of `from yaml.reader import Reader`.
+/// Returns the top-level packages that a Python script imports: `yaml` for
+/// `from yaml.reader import Reader`.
 pub(super) fn imports_in(text: &str) -> Vec<String> {
     let mut names = Vec::new();
     for line in text.lines().map(str::trim_start) {
@@ -127,7 +129,8 @@ pub(super) fn imports_in(text: &str) -> Vec<String> {
     names
 }
 
-/// The files and folders of a package in one place: `psycopg2`, `psycopg2_binary.libs`, `six.py`.
+/// Returns the paths of package `name` in `site_dir`, such as `psycopg2`, `psycopg2_binary.libs` or
+/// `six.py`.
 pub(super) fn of_import(name: &str, place: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(place).into_iter().flatten().flatten();
     let is_part = |path: &PathBuf| {
@@ -140,10 +143,10 @@ pub(super) fn of_import(name: &str, place: &Path) -> Vec<PathBuf> {
     entries.map(|entry| entry.path()).filter(is_part).collect()
 }
 
-/// The files of the package that a program belongs to, if the package manager knows it.
+/// Returns the needed files of the Debian package that contains `program`, if there is one.
 fn of_package(program: &Path) -> Vec<PathBuf> {
     let Some(line) = program.to_str() else { return Vec::new() };
-    // Lists may name a file by a path from before /bin and /lib became links.
+    // A package may list a file under its path from before the /usr merge.
     let short = line.strip_prefix("/usr").unwrap_or(line);
     let lists = fs::read_dir(PACKAGES).into_iter().flatten().flatten();
     let lists = lists

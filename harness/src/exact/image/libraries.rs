@@ -1,5 +1,5 @@
-//! The libraries of a program, found by the loader that starts it: search paths in the program, the
-//! environment and the loader's cache count as they do here.
+//! Lists a program's shared libraries by running its dynamic loader, so that the rpath, the
+//! environment and the loader cache apply as they do on the host.
 
 use std::fs::File;
 use std::io::Read;
@@ -11,23 +11,23 @@ use anyhow::{Context, Result};
 
 use crate::exit::usage;
 
-/// The loader of a program that names none: a library.
+/// Dynamic loader to use for an ELF file that names none, such as a shared library.
 const LOADER: &str = "/lib64/ld-linux-x86-64.so.2";
 
-/// Bytes in which a program names its loader.
+/// Number of bytes at the start of an ELF file that are searched for the loader's path.
 const HEAD_BYTES: u64 = 1 << 16;
 
-/// Whether a file may need libraries: whether it is machine code.
+/// Returns true if `file` starts with the ELF magic number.
 pub(super) fn may_need(file: &Path) -> bool {
     let mut magic = [0; 4];
     File::open(file).and_then(|mut file| file.read_exact(&mut magic)).is_ok()
         && magic == *b"\x7fELF"
 }
 
-/// The libraries of a program or library, and the loader; none if it is a script or needs none.
+/// Returns the shared libraries and the loader of `program`; empty for a script or static binary.
 ///
 /// # Errors
-/// A usage error, if one is missing here.
+/// A usage error if a library is missing on the host.
 pub(super) fn of(program: &Path) -> Result<Vec<PathBuf>> {
     let mut head = Vec::new();
     let file = File::open(program).with_context(|| format!("cannot read {}", program.display()))?;
@@ -49,11 +49,11 @@ pub(super) fn of(program: &Path) -> Result<Vec<PathBuf>> {
         );
         return Err(usage(message, "install the library, or add its directory to LD_LIBRARY_PATH"));
     }
-    // A static program has no list.
+    // A static binary lists no libraries and needs no loader.
     Ok(if found.is_empty() { found } else { found.into_iter().chain([loader]).collect() })
 }
 
-/// What the loader lists, and the first library that it does not find.
+/// Parses the output of `ld.so --list` into the library paths and the first missing library.
 fn read_list(text: &str) -> (Vec<PathBuf>, Option<String>) {
     let mut found = Vec::new();
     for line in text.lines().map(str::trim) {
@@ -69,8 +69,8 @@ fn read_list(text: &str) -> (Vec<PathBuf>, Option<String>) {
     (found, None)
 }
 
-/// The loader that a program of 64 bits names; [`LOADER`] for a library; `None` for anything else
-/// (elf(5)).
+/// Returns the loader that a 64-bit ELF file names, [`DEFAULT_LOADER`] for a shared library, and
+/// `None` otherwise (elf(5)).
 fn loader_in(head: &[u8]) -> Option<PathBuf> {
     const INTERPRETER: u32 = 3;
     const DYNAMIC: u32 = 2;

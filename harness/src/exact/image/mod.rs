@@ -1,8 +1,7 @@
-//! The files of the emulated machine, as one archive that the kernel unpacks into memory: programs
-//! with their libraries and scripts, at the paths that they have here.
+//! Builds the VM's initramfs, which holds programs with their libraries and scripts.
 //!
-//! Main decision: every path means the same inside and outside, with all links on the way to it. So
-//! a cluster file, an interpreter or a loader finds what it finds here.
+//! Every file keeps its host path, including all symlinks that lead to it, so that cluster files,
+//! interpreters and the dynamic loader find the same files as on the host.
 
 mod cpio;
 mod kin;
@@ -19,63 +18,63 @@ use anyhow::{Context, Result, bail};
 use self::cpio::About;
 use crate::exit::usage;
 
-/// Links that are followed on the way to one file.
+/// Maximum number of symlinks followed while resolving one path.
 const LINKS_MAX: u32 = 40;
 
-/// Most bytes of one image: all of it has to fit into the machine's memory twice.
+/// Maximum size of the initramfs, which must fit into the VM's memory twice.
 const BYTES_MAX: u64 = 400 << 20;
 
-/// What stands at one path.
+/// A file, directory or symlink in the initramfs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Entry {
     Folder,
-    /// A folder whose owner and mode matter.
+    /// A directory whose owner and mode are preserved.
     Owned(About),
     Link(PathBuf),
-    /// A file that is copied from the same path here.
+    /// A file copied from the same path on the host.
     File(About),
-    /// A file that is made.
+    /// A file whose content is given in memory.
     Made {
         bytes: Vec<u8>,
         mode: u32,
     },
 }
 
-/// The tree of files.
+/// The file tree of the VM's initramfs.
 #[derive(Debug, Default)]
 pub(crate) struct Image {
     entries: BTreeMap<PathBuf, Entry>,
     bytes: u64,
-    /// The programs whose libraries are here.
+    /// Programs whose shared libraries have already been added.
     programs: BTreeSet<PathBuf>,
-    /// The programs that were found behind scripts.
+    /// Programs that wrapper scripts may start.
     wrapped: BTreeSet<PathBuf>,
-    /// Where packages of Python stand.
+    /// Python `site-packages` directories.
     sites: BTreeSet<PathBuf>,
 }
 
 impl Image {
-    /// Adds an empty folder.
+    /// Adds an empty directory.
     pub(super) fn folder(&mut self, path: &str) {
         self.entries.entry(path.into()).or_insert(Entry::Folder);
     }
 
-    /// Adds a file that exists only inside.
+    /// Adds a file with the given content that exists only in the VM.
     pub(super) fn make(&mut self, path: &str, bytes: Vec<u8>, mode: u32) {
         self.bytes += bytes.len() as u64;
         self.entries.insert(path.into(), Entry::Made { bytes, mode });
     }
 
-    /// Adds a link that exists only inside.
+    /// Adds a symlink that exists only in the VM.
     pub(super) fn link(&mut self, path: &str, target: &Path) {
         self.entries.insert(path.into(), Entry::Link(target.to_owned()));
     }
 
-    /// Adds a file or folder at its own path, with the links that lead to it; what it really is. A
-    /// folder comes without what is in it.
+    /// Adds a host file or directory and the symlinks that lead to it, and returns its canonical
+    /// path. A directory's contents are not added.
     ///
     /// # Errors
-    /// If it cannot be read.
+    /// If the path cannot be read.
     pub(super) fn add(&mut self, path: &Path) -> Result<PathBuf> {
         let cannot_read = || format!("cannot read {}", path.display());
         let mut left: Vec<PathBuf> = parts(path);
@@ -127,10 +126,10 @@ impl Image {
         Ok(())
     }
 
-    /// Adds a folder with all that `wanted` takes. Returns the files that were added.
+    /// Recursively adds the entries of `dir` that `filter` accepts, and returns the added files.
     ///
     /// # Errors
-    /// If one of its folders cannot be read.
+    /// If a directory cannot be read.
     pub(super) fn add_tree(
         &mut self,
         folder: &Path,
@@ -147,7 +146,7 @@ impl Image {
                 if !wanted(&path) {
                     continue;
                 }
-                // A link that leads nowhere, and a file that may not be read, are left out.
+                // Skip dangling symlinks and unreadable files.
                 let Ok(data) = fs::metadata(&path) else { continue };
                 let is_link = fs::symlink_metadata(&path).is_ok_and(|data| data.is_symlink());
                 if data.is_dir() && !is_link {
@@ -161,11 +160,11 @@ impl Image {
         Ok(added)
     }
 
-    /// Adds the root of another system as it is: with owners, and with links that mean other files
-    /// there than here.
+    /// Adds a container image's root file system verbatim: owners are kept, and symlinks are not
+    /// followed.
     ///
     /// # Errors
-    /// If something in it cannot be read.
+    /// If an entry cannot be read.
     pub(super) fn add_root(&mut self, root: &Path) -> Result<()> {
         let mut open = vec![self.add(root)?];
         while let Some(path) = open.pop() {
@@ -186,11 +185,11 @@ impl Image {
         Ok(())
     }
 
-    /// Adds a program with all that it needs: libraries, its interpreter, and the other files of its
+    /// Adds a program with its shared libraries, its interpreter and the other files of its
     /// package.
     ///
     /// # Errors
-    /// A usage error, if a library is missing.
+    /// A usage error if a library is missing.
     pub(super) fn add_program(&mut self, program: &Path) -> Result<()> {
         let mut open = vec![program.to_owned()];
         while let Some(path) = open.pop() {
@@ -212,13 +211,13 @@ impl Image {
         Ok(())
     }
 
-    /// Adds a file or folder with the libraries of all that is in it. Returns its files.
+    /// Adds a file or directory and the shared libraries that its files need. Returns its files.
     fn add_kin(&mut self, kin: &Path) -> Result<Vec<PathBuf>> {
         let added =
             if kin.is_dir() { self.add_tree(kin, &kin::is_needed)? } else { vec![self.add(kin)?] };
         for file in added.iter().filter(|file| libraries::may_need(file)) {
             self.programs.insert(file.clone());
-            // A part that nobody calls may lack a library here, too.
+            // Ignore missing libraries: an unused component may lack them on the host too.
             for library in libraries::of(file).unwrap_or_default() {
                 self.add(&library)?;
             }
@@ -226,10 +225,10 @@ impl Image {
         Ok(added)
     }
 
-    /// Adds the packages that scripts in Python import, and those that these import.
+    /// Adds the packages that the Python scripts import, transitively.
     ///
     /// # Errors
-    /// If one cannot be read.
+    /// If a package cannot be read.
     pub(super) fn add_imports(&mut self, scripts: &[PathBuf]) -> Result<()> {
         let is_python = |file: &&PathBuf| file.extension().is_some_and(|end| end == "py");
         let mut open: Vec<PathBuf> = scripts.iter().filter(is_python).cloned().collect();
@@ -248,7 +247,8 @@ impl Image {
         Ok(())
     }
 
-    /// What decides whether two images are the same: paths, sizes and times, without the bytes.
+    /// Returns a text that identifies the content: paths, sizes and modification times of the
+    /// files.
     pub(super) fn describe(&self) -> String {
         let mut text = String::new();
         for (path, entry) in &self.entries {
@@ -271,17 +271,17 @@ impl Image {
         text
     }
 
-    /// Writes the archive.
+    /// Writes the initramfs as a cpio archive.
     ///
     /// # Errors
-    /// If a file cannot be read, or the archive not be written.
+    /// If a file cannot be read or the archive cannot be written.
     pub(super) fn write(&self, out: &mut dyn Write) -> Result<()> {
         let mut archive = cpio::Writer::new(out);
         for (path, entry) in &self.entries {
             let cannot = || format!("cannot add {} to the VM image", path.display());
             match entry {
                 Entry::Folder => {
-                    // Scratch space stays open to all.
+                    // Temporary directories are world-writable.
                     let is_scratch =
                         ["/tmp", "/var/tmp", "/dev/shm"].map(Path::new).contains(&&**path);
                     let mode = if is_scratch { 0o1777 } else { 0o755 };
@@ -300,7 +300,7 @@ impl Image {
     }
 }
 
-/// The parts of a path, the last one first.
+/// Returns the components of `path` in reverse order, for use as a stack.
 fn parts(path: &Path) -> Vec<PathBuf> {
     let parts = path.components().filter_map(|part| match part {
         Component::Normal(name) => Some(PathBuf::from(name)),

@@ -1,4 +1,4 @@
-//! The bytes of a history, which can be given once more from the first one on.
+//! Provides a history's bytes as a stream that can be rewound once, even if it comes from a pipe.
 
 use std::fs::{File, Metadata};
 use std::io::{self, Cursor, Read, Seek, SeekFrom};
@@ -10,31 +10,31 @@ use crate::report::stdout;
 use crate::report::words::inflect;
 use crate::results::{self, STANDARD_INPUT};
 
-/// Bytes that are kept of a file. Most files that are read twice end sooner.
+/// Maximum number of bytes buffered from a seekable input. Most rewinds happen earlier.
 const KEPT_BYTES_MAX: usize = 1 << 20;
 
-/// Any source of bytes.
+/// A type-erased byte stream.
 pub(super) type Bytes = Box<dyn Read + Send>;
 
-/// A source that remembers what it gave, or how to begin again.
+/// A reader that can be rewound, by buffering its bytes or by reopening its input.
 pub(super) struct Source {
     bytes: Bytes,
     given: Vec<u8>,
     origin: Origin,
-    /// Whether `given` begins with the first byte.
+    /// True if `buffered` holds every byte read so far.
     is_kept: bool,
 }
 
 enum Origin {
     Files(Vec<PathBuf>),
-    /// Standard input that is a file, read from here on.
+    /// Standard input redirected from a file, and its initial offset.
     Place(File, u64),
-    /// A pipe, whose bytes come once.
+    /// A pipe, which can be read only once.
     Pipe,
 }
 
 impl Source {
-    /// The history at `path`, which may be standard input or several files.
+    /// Opens the history at `path`, which may be standard input or consist of several files.
     pub(super) fn open(path: &Path) -> io::Result<Source> {
         let is_short = |file: Metadata| file.is_file() && file.len() < KEPT_BYTES_MAX as u64;
         if !path.metadata().is_ok_and(is_short) {
@@ -64,7 +64,7 @@ impl Source {
         Ok(Source { bytes, given: Vec::new(), origin, is_kept: true })
     }
 
-    /// All bytes from the first one on.
+    /// Returns a reader that starts again at the first byte.
     pub(super) fn again(self) -> io::Result<Bytes> {
         if self.is_kept {
             return Ok(Box::new(Cursor::new(self.given).chain(self.bytes)));
@@ -94,7 +94,7 @@ impl Read for Source {
     }
 }
 
-/// Files one behind the other. One may end without a line end.
+/// Chains the files, with a newline between them in case one lacks its final newline.
 fn joined(parts: &[PathBuf]) -> io::Result<Bytes> {
     let mut bytes: Option<Bytes> = None;
     for part in parts {

@@ -1,5 +1,5 @@
-//! Cluster files on the command line: what ends in `.toml` or holds a `/` is a file, as `etcd` is a
-//! system.
+//! Reads a cluster file named on the command line. An argument that ends in `.toml` or contains a
+//! `/` is a file; any other, such as `etcd`, is a built-in system.
 
 use std::path::Path;
 
@@ -12,24 +12,24 @@ use crate::plan::schedule::profiles::Profile;
 use crate::systems::SystemPlan;
 use crate::systems::cluster_file::Settings;
 
-/// The cluster file that is used where nothing is named.
+/// The cluster file that is used if no system is named.
 pub(super) const USUAL_FILE: &str = "squall.toml";
 
-/// Nodes where their number is not said.
+/// Number of nodes if `--nodes` is not given.
 pub(super) const USUAL_NODES: u32 = 3;
 
-/// Longest cluster file, in bytes.
+/// Size limit for a cluster file.
 const BYTES_MAX: u64 = 1 << 20;
 
-/// Whether a word names a cluster file rather than a system.
+/// Returns true if `arg` names a cluster file rather than a built-in system.
 pub(crate) fn is_cluster_file(word: &str) -> bool {
     word.ends_with(".toml") || word.contains('/')
 }
 
-/// Reads a cluster file.
+/// Reads a cluster file for a cluster of `nodes` nodes.
 ///
 /// # Errors
-/// A usage error with line, column and word.
+/// A usage error with the line and column of the problem.
 pub(super) fn read_cluster_file(path: &Path, nodes: u32) -> Result<SystemPlan> {
     let refuse = |what: &str, hint: &str| usage(format!("{}: {what}", path.display()), hint);
     let text = read_text(path, BYTES_MAX).map_err(|error| refuse(&error, ""))?;

@@ -1,4 +1,5 @@
-//! Which faults the options ask for: kinds by name, profiles, all or some of them.
+//! Resolves the `--faults` options (named kinds, a profile, `all`, `swarm` or `none`) into a
+//! schedule recipe, and explains which kinds were omitted.
 
 use std::ops::RangeInclusive;
 
@@ -17,17 +18,18 @@ use crate::systems::SystemPlan;
 use crate::systems::rhythm::Rhythm;
 
 impl PlanArgs {
-    /// The faults that are asked for: by the user, or by the cluster file of a plan that was drawn.
+    /// Returns the value of `--faults`, else the cluster file's setting once that is read, else the
+    /// default.
     pub(crate) fn faults(&self) -> &str {
         self.faults.as_ref().or(self.usual_faults.get()).map_or(profiles::DEFAULT, String::as_str)
     }
 
-    /// Whether nobody chose the faults: what is then left out is no surprise, and is said last.
+    /// Returns true if the default fault profile is in use, so that omitted kinds are no surprise.
     pub(crate) fn has_default_faults(&self) -> bool {
         self.faults() == profiles::DEFAULT
     }
 
-    /// Names the faults that a plan leaves out, without the reasons.
+    /// Prints the names of the omitted fault kinds, without the reasons.
     pub(crate) fn name_left_out(&self, plan: &Plan) {
         let kinds: Vec<&str> = self.left_out(plan).into_iter().map(|(kind, _)| kind).collect();
         if !kinds.is_empty() {
@@ -38,12 +40,13 @@ impl PlanArgs {
         }
     }
 
-    /// The faults of a profile, or of all, that the system cannot take, each with the reason.
+    /// Returns the implicitly selected fault kinds that the system cannot take, each with the
+    /// reason.
     fn left_out(&self, plan: &Plan) -> Vec<(&'static str, String)> {
-        // Who did not ask for domains or a balancer does not miss their faults; the spare nodes
-        // are those that the plan could use.
+        // Do not report faults that need a topology or load balancer which the user did not
+        // request. Spares count as available if the plan could have used them.
         let site = Site { spares: self.spares != Some(0), ..plan.site() };
-        // Nobody expects them there, unless by their names.
+        // On an external cluster, faults are expected only if they are named explicitly.
         if plan.system.settings().is_elsewhere() {
             return Vec::new();
         }
@@ -54,7 +57,7 @@ impl PlanArgs {
             .collect()
     }
 
-    /// Says which faults of a profile, or of all, a plan leaves out.
+    /// Prints each implicitly selected fault kind that the plan omits, with the reason.
     pub(crate) fn say_left_out(&self, plan: &Plan) {
         for (kind, why) in self.left_out(plan) {
             stdout::note(&format!("omitted the fault {kind}: {why}"));
@@ -71,7 +74,7 @@ impl PlanArgs {
         self.say_without_room(plan);
     }
 
-    /// Says which of all kinds have no place in a plan whose storm is too short for all of them.
+    /// For `--faults all`, prints the kinds that did not fit into a short fault phase.
     fn say_without_room(&self, plan: &Plan) {
         if self.faults() != "all" {
             return;
@@ -95,13 +98,14 @@ impl PlanArgs {
         }
     }
 
-    /// Whether a kind that is not asked for by its name is injected.
+    /// Returns true if an implicitly selected fault kind can be injected into this system and
+    /// network.
     fn is_possible(&self, info: &FaultInfo, system: &SystemPlan, site: Site<'_>) -> bool {
         self.off_network(info, site).is_none() && left_out(info, system, site).is_none()
     }
 
-    /// The kinds that are asked for, but not by their names. Those that a system brings along are
-    /// part of its usual storm.
+    /// Returns the fault kinds selected by a profile, `all` or `swarm` rather than by name. The
+    /// default profile, `all` and `swarm` also include the system's custom faults.
     fn unnamed_kinds(&self, system: &SystemPlan) -> Vec<&'static FaultInfo> {
         let of_profile = |profile: &Profile| {
             profile.kinds.iter().filter_map(|kind| fault_info(kind).ok()).collect()
@@ -116,8 +120,8 @@ impl PlanArgs {
         kinds
     }
 
-    /// Why a kind cannot be done on any network that goes with the other options. What a machine
-    /// cannot do is found out there.
+    /// Returns why no network back end that the options allow can inject this kind. The host's
+    /// limits are checked later, at run time.
     fn off_network(&self, info: &FaultInfo, site: Site<'_>) -> Option<String> {
         match info.mechanism {
             Mechanism::Links => only_cuts(self.network, site, self.topology.overlay),
@@ -125,7 +129,8 @@ impl PlanArgs {
         }
     }
 
-    /// How long the run takes. Where nobody says it, as long as the store needs for its faults.
+    /// Returns the run's duration: `--time`, or else a default long enough for the store's recovery
+    /// times.
     pub(super) fn length_ms(&self, system: &SystemPlan, recipe: &Recipe) -> u64 {
         let is_timed = self.fault_every.is_some() || self.fault_for.is_some();
         let rhythm = system.settings().rhythm().filter(|_| !recipe.kinds.is_empty() && !is_timed);
@@ -136,7 +141,7 @@ impl PlanArgs {
             .unwrap_or_else(|| rhythm.map_or(usual, |rhythm| rhythm.total_ms(n_kinds, storm_ms)))
     }
 
-    /// Says how long a run takes.
+    /// Prints the expected and the maximum duration of the run.
     pub(crate) fn say_length(&self, plan: &Plan) {
         let seconds = |time_ms: u64| time_ms.div_ceil(1_000);
         let (total_ms, longest_ms) = (plan.timing.total_ms(), plan.timing.longest_ms());
@@ -157,7 +162,7 @@ impl PlanArgs {
         ));
     }
 
-    /// Warns if the options leave faults that end before another node can take over.
+    /// Warns if faults end before the store has had time to fail over.
     pub(crate) fn say_short_faults(&self, plan: &Plan) {
         let Some(rhythm) = plan.system.settings().rhythm() else { return };
         let is_short = |injection: &&Injection| injection.for_ms < rhythm.takes_over_ms;
@@ -177,7 +182,7 @@ impl PlanArgs {
         ));
     }
 
-    /// Which faults, when and how.
+    /// Builds the recipe for the fault schedule: the kinds, their timing and their intensity.
     pub(super) fn recipe(&self, system: &SystemPlan, site: Site<'_>, seed: u64) -> Result<Recipe> {
         let possible = self
             .unnamed_kinds(system)
@@ -249,7 +254,7 @@ impl PlanArgs {
     }
 }
 
-/// A storm that was made for stores which elect at once, in the time of a store that does not.
+/// Lengthens the faults and gaps of a profile designed for fast elections, to suit a slower store.
 fn paced(mut recipe: Recipe, rhythm: Rhythm) -> Recipe {
     let is_short = |lasts: &RangeInclusive<u64>| lasts.start() < rhythm.lasts_ms().start();
     if recipe.aim != Aim::Drawn && matches!(&recipe.lasts, Lasts::Between(lasts) if is_short(lasts))
@@ -260,7 +265,7 @@ fn paced(mut recipe: Recipe, rhythm: Rhythm) -> Recipe {
     recipe
 }
 
-/// The kinds of a list that a person typed.
+/// Parses a comma-separated list of fault kinds, rejecting those that the system cannot take.
 fn named_kinds(list: &str, system: &SystemPlan, site: Site<'_>) -> Result<Vec<String>> {
     let mut kinds: Vec<String> = Vec::new();
     for name in list.split(',').map(str::trim) {
@@ -289,7 +294,7 @@ fn named_kinds(list: &str, system: &SystemPlan, site: Site<'_>) -> Result<Vec<St
     Ok(kinds)
 }
 
-/// What a word is that means several kinds of faults, or none, if it is one.
+/// Describes `name` if it denotes a set of fault kinds: a profile, `all`, `swarm` or `none`.
 fn stands_alone(word: &str) -> Option<String> {
     match (word, Profile::named(word)) {
         ("all", _) => Some("the set of all fault kinds".into()),

@@ -1,5 +1,5 @@
-//! Files that a person edits, as editors save them: UTF-8 with or without a byte order mark, lines
-//! ended as on Linux or as on Windows.
+//! Reads hand-edited text files: UTF-8 with an optional byte order mark, and LF or CRLF line
+//! endings.
 
 use std::fs::File;
 use std::io::Read;
@@ -8,7 +8,7 @@ use std::path::Path;
 /// Reads a text file, or standard input if the path is `-`.
 ///
 /// # Errors
-/// One sentence that says what the file is instead, and how to mend it.
+/// A message that says why the file is unreadable, too long or not UTF-8, and how to convert it.
 pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String, String> {
     let cannot_read = |error| format!("cannot read the file: {error}");
     let mut bytes = Vec::new();
@@ -22,7 +22,7 @@ pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String, String> {
     }
     let text = String::from_utf8(bytes)
         .map_err(|error| not_utf8(error.as_bytes(), error.utf8_error().valid_up_to()))?;
-    // Text in UTF-16 can be valid UTF-8 if nothing marks it.
+    // UTF-16 text without a byte order mark can be valid UTF-8, but it contains NUL bytes.
     if text.contains('\0') {
         return Err(not_utf8(text.as_bytes(), text.find('\0').unwrap_or_default()));
     }
@@ -30,7 +30,7 @@ pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String, String> {
     Ok(if text.contains('\r') { text.replace("\r\n", "\n") } else { text })
 }
 
-/// What bytes are that are not a text in UTF-8, which ends at `valid_up_to`.
+/// Returns an error message that names the actual encoding, or the line of the first invalid byte.
 fn not_utf8(bytes: &[u8], valid_up_to: usize) -> String {
     let encoding = match bytes {
         [0x1f, 0x8b, ..] => {
@@ -57,7 +57,7 @@ fn not_utf8(bytes: &[u8], valid_up_to: usize) -> String {
 mod tests {
     use super::*;
 
-    /// What is read of a file with these bytes.
+    /// Writes `bytes` to a temporary file and reads it back as text.
     fn read(bytes: &[u8]) -> Result<String, String> {
         let file = tempfile::NamedTempFile::new().expect("a temporary file");
         std::fs::write(file.path(), bytes).expect("room for it");

@@ -1,11 +1,11 @@
-//! What a file is that was taken for a plan or a topology and is neither: its name, and what to
-//! type for it.
+//! Recognises a file that was passed as a plan or topology by mistake, and suggests the right
+//! command for it.
 
 use std::path::Path;
 
 use serde_json::{Map, Value};
 
-/// Kinds of files that people have beside their plans.
+/// The kinds of files that a user may pass by mistake in place of a plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Empty,
@@ -19,18 +19,18 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// The kind of a text, if it has the marks of one.
+    /// Detects the kind of file from its content, or returns `None` if it is not recognised.
     pub(super) fn of(text: &str) -> Option<Kind> {
         let text = text.trim_start();
         if text.is_empty() {
             return Some(Kind::Empty);
         }
-        // Histories of Jepsen are in EDN, one map a line or a vector of maps.
+        // Jepsen histories are EDN: one map per line, or a vector of maps.
         let is_edn = ["{:", "[{:", "#jepsen"].iter().any(|begin| text.starts_with(begin));
         if is_edn {
             return Some(Kind::History);
         }
-        // Of JSON lines the first is enough, of an array its first element.
+        // The first line of JSON Lines, or the first element of an array, is sufficient.
         let first = serde_json::Deserializer::from_str(text).into_iter::<Value>().next();
         let value = match first {
             Some(Ok(Value::Array(elements))) => elements.into_iter().next()?,
@@ -61,7 +61,7 @@ impl Kind {
         is_topology.then_some(Kind::Topology)
     }
 
-    /// What it is, and what to type for it.
+    /// Returns a description of the file and a hint with the right command for it.
     pub(super) fn describe(self, path: &Path) -> (&'static str, String) {
         let path = path.display();
         match self {

@@ -1,4 +1,4 @@
-//! The store that the options name, with its settings.
+//! Builds the settings of the system under test from the command-line options.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,7 +13,8 @@ use crate::parse::database;
 use crate::systems::{SYSTEMS, SystemPlan, etcd, quorum, raft};
 
 impl PlanArgs {
-    /// What is to be tested.
+    /// Returns the system named on the command line, else ./squall.toml if it exists, else
+    /// `quorum`.
     pub(crate) fn system_name(&self) -> &str {
         let beside = Path::new(USUAL_FILE).is_file().then_some(USUAL_FILE);
         self.system.as_deref().or(beside).unwrap_or("quorum")
@@ -33,7 +34,7 @@ impl PlanArgs {
                     }
                     settings.nodes = usual.nodes.map_or(Ok(settings.nodes), nodes)?;
                 }
-                // A client program can be asked to delete a key.
+                // A client program may implement `delete`, so allow `--deletes`.
                 let has_program = matches!(&system, SystemPlan::ClusterFile(settings) if settings.cluster.http.is_none());
                 own.retain(|(flag, _)| *flag != "--deletes" || !has_program);
                 self.refuse("a cluster file", &own)?;
@@ -91,7 +92,7 @@ impl PlanArgs {
         Ok(system)
     }
 
-    /// The settings that only a quorum store has, and whether each was given.
+    /// Returns the flags specific to the `quorum` store, each with whether it was given.
     fn of_quorum(&self) -> Vec<(&'static str, bool)> {
         let extras = self.extras.names().map(|name| (name, true));
         let own = [

@@ -1,5 +1,5 @@
-//! Options about failure domains: how nodes are spread, how far apart they are, and whether
-//! replicas keep out of each other's.
+//! Defines the options for failure domains: the layout of nodes, the latency between domains, and
+//! the placement of replicas.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -54,7 +54,7 @@ pub(super) struct TopologyArgs {
     pub(super) overlay: Option<Overlay>,
 }
 
-/// Ids of [`TopologyArgs`], none of which goes with a ready plan.
+/// Argument IDs of [`TopologyArgs`], all of which conflict with `--plan`.
 pub(super) const ARGUMENTS: [&str; 7] =
     ["topology", "cidr", "spines", "latency", "placement", "lb", "overlay"];
 
@@ -74,14 +74,14 @@ enum Placement {
     Domain,
 }
 
-/// Longest table that is read.
+/// Size limit for a topology file.
 const TABLE_BYTES_MAX: u64 = 1 << 20;
 
 impl TopologyArgs {
-    /// The topology asked for, if any.
+    /// Builds the topology from `--topology` and its related options, if it is given.
     ///
     /// # Errors
-    /// A usage error with the value that is wrong.
+    /// A usage error that names the invalid value.
     pub(super) fn open(&self) -> Result<Option<Topology>> {
         let Some(text) = &self.topology else { return Ok(None) };
         let refuse = |error: String| {
@@ -104,10 +104,10 @@ impl TopologyArgs {
         Ok(Some(topology))
     }
 
-    /// The number of nodes, where so many are typed, or so many are usual.
+    /// Returns the number of nodes: that of the topology, else `requested`, else `default`.
     ///
     /// # Errors
-    /// A usage error if others are typed than the topology has.
+    /// A usage error if `requested` contradicts the topology.
     pub(super) fn nodes(
         &self,
         topology: Option<&Topology>,
@@ -127,15 +127,15 @@ impl TopologyArgs {
         }
     }
 
-    /// Whether a placement is asked for.
+    /// Returns true if `--placement` was given.
     pub(super) fn has_placement(&self) -> bool {
         self.placement.is_some()
     }
 
-    /// The domain of each node by which replicas are to be kept apart; empty if they are not.
+    /// Maps each node to the failure domain used to spread replicas; empty for ring placement.
     ///
     /// # Errors
-    /// A usage error if there are no domains.
+    /// A usage error if the placement needs a topology and there is none.
     pub(super) fn placed(&self, topology: Option<&Topology>) -> Result<BTreeMap<String, String>> {
         let wanted = self.placement.unwrap_or(Placement::Ring);
         if wanted == Placement::Ring {
@@ -160,13 +160,12 @@ impl TopologyArgs {
     }
 }
 
-/// Whether a word names a file: a shape has neither a dot nor a slash.
+/// Returns true if `text` is a path or `-`. A shape such as `3x2` has no dot or slash.
 fn is_file(text: &str) -> bool {
     text == "-" || text.contains(['.', '/'])
 }
 
-/// Reads a table from a file in TOML or JSON: the fields of `[topology]`, with that heading or
-/// without.
+/// Reads the fields of `[topology]` from a TOML or JSON file, in which the heading is optional.
 fn read_table(path: &Path) -> Result<Topology, String> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
@@ -192,7 +191,7 @@ fn read_table(path: &Path) -> Result<Topology, String> {
     })
 }
 
-/// Reads `racks=500us,zones=2ms,regions=40ms`, or some of them.
+/// Parses `racks=500us,zones=2ms,regions=40ms`, or any subset of it.
 fn parse_latency(text: &str) -> Result<Latency, String> {
     let mut latency = Latency::default();
     for part in text.split(',') {

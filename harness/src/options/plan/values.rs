@@ -1,4 +1,4 @@
-//! Times, ranges and other values as they are typed.
+//! Parses command-line values: ranges of times and percentages, network names and clock offsets.
 
 use std::ops::RangeInclusive;
 
@@ -6,11 +6,11 @@ use squall_nemeses::NetworkKind;
 
 use crate::parse::duration::parse_time_ms;
 
-/// Lengths of time, in milliseconds.
+/// An inclusive range of durations, in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Times(pub(super) RangeInclusive<u64>);
 
-/// Parts of a hundred.
+/// An inclusive range of percentages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Percents(pub(super) RangeInclusive<u32>);
 
@@ -26,7 +26,7 @@ pub(super) fn parse_percents(text: &str) -> Result<Percents, String> {
     parse_range(text, percent).map(Percents)
 }
 
-/// Reads `A..B`, or `A` for both.
+/// Parses `A..B` as an inclusive range, or `A` as a range of one value.
 fn parse_range<T: PartialOrd + Copy>(
     text: &str,
     parse: impl Fn(&str) -> Result<T, String>,

@@ -1,4 +1,4 @@
-//! What clients do: the workload that the options name, or the usual one of the store.
+//! Builds the clients' workload from the command-line options, or picks the system's default.
 
 use anyhow::Result;
 use squall_workloads::{Kind, Options};
@@ -11,12 +11,12 @@ use crate::plan::{MIXED, Mixed, WorkloadPlan, feeds};
 use crate::report::stdout;
 use crate::systems::SystemPlan;
 
-/// So few that clients leave a key while its node is down. Else the first write after the crash would
-/// cover what the crash has lost.
+/// Low enough that clients leave a key while its node is down. Otherwise the first write after the
+/// crash would hide the data loss.
 const OPS_PER_KEY_AT_CRASHES: u32 = 30;
 
 impl PlanArgs {
-    /// What clients do, and how many feeds are open beside them.
+    /// Returns the workload and the number of change feeds that run alongside it.
     pub(super) fn workload_plan(
         &self,
         system: &SystemPlan,
@@ -46,7 +46,7 @@ impl PlanArgs {
         Ok((workload, feeds))
     }
 
-    /// How many clients there are, and how they ask.
+    /// Returns the workload options, with the rate capped at the system's maximum.
     fn load(&self, system: &SystemPlan, seed: u64) -> Options {
         let rate = match system.settings().rate_max() {
             Some(most) if self.rate == 0 => most,
@@ -74,9 +74,9 @@ impl PlanArgs {
     }
 }
 
-/// The workload where none is named. A cluster file is asked for what it declares, and Squall's own
-/// stores for all that they can do. Options that count or shape operations describe one workload:
-/// `--clients 3` means three clients in all.
+/// Returns the workload to use if none is named: what a cluster file declares, or `mixed` for
+/// Squall's own stores. Any load option selects a single workload instead, so that `--clients 3`
+/// means three clients in total.
 fn usual<'a>(system: &'a SystemPlan, options: &Options) -> &'a str {
     let settings = system.settings();
     if let SystemPlan::ClusterFile(file) = system

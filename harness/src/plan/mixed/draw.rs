@@ -1,4 +1,4 @@
-//! Which workloads a store gets side by side, and their shares.
+//! Chooses the parts of a mixed workload for a store, and their shares of the request rate.
 
 use rand::RngExt;
 use squall_workloads::{Function, Kind, Options, Retry, TransactionKind};
@@ -8,29 +8,30 @@ use crate::plan::{Bind, WorkloadPlan};
 use crate::seed::generator;
 use crate::systems::SystemPlan;
 
-/// Clients of each workload but the first: as few as can get in each other's way.
+/// Clients per additional workload: just enough to contend with each other.
 const CLIENTS: u32 = 3;
 
-/// Operations per second of all but the first, among 100 of the first.
+/// Combined rate of the additional workloads, as a percentage of the first workload's rate.
 const SHARE_PERCENT: u32 = 40;
 
-/// The least of them that one workload gets.
+/// Minimum rate of an additional workload, in operations per second.
 pub(super) const RATE_MIN: u32 = 15;
 
-/// The rate that these are taken of if the first has no limit.
+/// Base rate for the percentages if the first workload's rate is unlimited.
 const RATE_USUAL: u32 = 1_000;
 
-/// Operations on a key before another takes its place, so that some are young.
+/// Operations per key in the additional workloads; low, so that there are always fresh keys.
 const OPS_PER_KEY: u32 = 60;
 
-/// Operations per second of each client that stays at its node, among 100 of the first workload.
+/// Rate of each pinned client, as a percentage of the first workload's rate.
 const POST_PERCENT: u32 = 8;
 
-/// Nodes at which clients stay: with a reader and a writer at each, ten share a key.
+/// Maximum number of nodes with pinned clients. With a reader and a writer each, ten share a key.
 const POSTS_MAX: u32 = 5;
 
 impl Mixed {
-    /// All that a system can do, in shares that the seed draws. `options` are those of the first.
+    /// Combines all workloads that `system` supports, at random rates. `options` apply to the
+    /// first.
     pub(crate) fn draw(system: &SystemPlan, options: &Options, seed: u64) -> Mixed {
         let mut parts = kinds_of(system, options);
         let mut rng = generator(seed, "workload.shares");
@@ -48,8 +49,8 @@ impl Mixed {
     }
 }
 
-/// A reader and a writer at each node of a store whose other clients follow its leader. They use sets
-/// if they can: a register forgets what a node has missed with the next write, and a set never does.
+/// Returns a workload with a reader and a writer pinned to each node, if the other clients follow
+/// the leader. It prefers sets, because the next write to a register hides a missed update.
 fn posts(system: &SystemPlan, parts: &[WorkloadPlan], rate: u32) -> Option<Strand> {
     let has = |kind: &Kind| {
         parts.iter().any(|part| part.objects() == Some(*kind))
@@ -68,7 +69,7 @@ fn posts(system: &SystemPlan, parts: &[WorkloadPlan], rate: u32) -> Option<Stran
     is_needed.then(|| Strand { workload: WorkloadPlan::of(kind, options), posted: true })
 }
 
-/// What a system can do, each kind as an addition to the first.
+/// Returns the workloads that `system` supports. The first gets `options`; the others are smaller.
 fn kinds_of(system: &SystemPlan, options: &Options) -> Vec<WorkloadPlan> {
     let own = Options {
         clients: CLIENTS,
@@ -94,7 +95,7 @@ fn kinds_of(system: &SystemPlan, options: &Options) -> Vec<WorkloadPlan> {
     }
     let has = |functions: &[Function]| functions.iter().all(|f| settings.functions().contains(f));
     let mut kinds = vec![WorkloadPlan::Register(options.clone())];
-    // Retries with a key are one operation, however often they arrive.
+    // With idempotency keys, all retries of a request count as one operation.
     let retry = if settings.has_idempotency_keys() { Retry::Idempotent } else { Retry::None };
     if has(&[Function::Cas]) {
         kinds.push(WorkloadPlan::Register(Options { cas_percent: 50, retry, ..own.clone() }));

@@ -1,4 +1,4 @@
-//! What the header of a history says of its workloads.
+//! Describes a plan's workloads in the history header.
 
 use serde_json::{Map, Value};
 use squall_checker::history::mark::MODEL;
@@ -8,12 +8,12 @@ use squall_checker::judge::account::OBJECTS;
 use crate::codec;
 use crate::plan::{PROMISES, Plan, WorkloadPlan};
 
-/// The field of a header that lists the seats of clients which stay at their nodes.
+/// Header field that lists the indices of the clients that are pinned to their nodes.
 pub(crate) const POSTED: &str = "posted";
 
 impl Plan {
-    /// The seats of each workload: those of its clients, and those of its final readers. `seats` counts
-    /// all.
+    /// Returns each workload with two ranges of client indices: its clients and its final readers.
+    /// `n_total` counts both.
     pub(crate) fn seats_of_parts(&self, seats: u32) -> Vec<(&WorkloadPlan, [(u64, u64); 2])> {
         let all = self.workload.parts();
         let n_clients = u64::from(self.workload.clients());
@@ -28,8 +28,8 @@ impl Plan {
         (0..).zip(all).map(of).collect()
     }
 
-    /// What the header says of the workloads. Those of one name have one model, and count as one. If
-    /// that leaves one, the history is like any other.
+    /// Returns the header fields that describe the workloads. Workloads with the same name share a
+    /// model and are merged; if only one remains, the header is that of a single workload.
     pub(in crate::plan) fn says_of_workloads(&self, seats: u32) -> Map<String, Value> {
         let mut parts: Vec<Part> = Vec::new();
         for (workload, seats) in self.seats_of_parts(seats) {
@@ -62,7 +62,7 @@ impl Plan {
         says
     }
 
-    /// What the header of a history of this workload says of its objects.
+    /// Returns the header fields that describe one workload's objects and guarantees.
     fn says_of(&self, workload: &WorkloadPlan) -> Map<String, Value> {
         let settings = self.system.settings();
         let mut says = Map::new();

@@ -1,8 +1,8 @@
-//! Stretches of some faults in which only the clients that stay at their nodes write, and slowly.
+//! Adds quiet periods to some faults, during which only the pinned clients write, and slowly.
 //!
-//! A store that is always busy hides what it does while little changes. A new leader's old snapshot is
-//! replaced before it is sent, and a lost write is overwritten before it is read. One workload alone has
-//! such stretches by itself, as all its clients wait at the old leader. Many workloads never all wait.
+//! Constant load hides some bugs: a new leader's stale snapshot is replaced before it is sent, and
+//! a lost write is overwritten before it is read. A single workload has quiet periods naturally,
+//! when all its clients block on the old leader; with many workloads, some are always active.
 
 use std::ops::Range;
 
@@ -11,26 +11,26 @@ use squall_workloads::{ErrorNote, Outcome, Requests, Turn};
 
 use crate::plan::Injection;
 
-/// A fault meets the full load for so long, so that writes are under way and replicas fall behind.
+/// Duration of full load at the start of a fault, so that writes are in flight and replicas lag.
 const BUSY_MS: u64 = 250;
 
-/// A lull outlasts its fault by so much: the time in which nodes find each other again.
+/// Time by which a quiet period outlasts its fault, while the nodes reconnect.
 const AFTER_MS: u64 = 200;
 
-/// The full load is back so long before the next fault.
+/// Time before the next fault at which the full load resumes.
 const BEFORE_MS: u64 = 50;
 
-/// Longer faults have no lull, which would take too much of the storm.
+/// Longer faults get no quiet period, as it would take up too much of the fault phase.
 const FAULT_MS_MAX: u64 = 2_000;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// The lulls of a run, in ns since the load began and in the order of time.
+/// The quiet periods of a run, in chronological order, in ns since the load began.
 pub(super) struct Lulls(Vec<Range<u64>>);
 
 impl Lulls {
-    /// Pauses and every second partition have one, if they come at their time, while no other fault is
-    /// in force.
+    /// Gives a quiet period to each short, untriggered pause and every second such partition, for
+    /// the time in which no other fault is active.
     pub(super) fn of(schedule: &[Injection]) -> Lulls {
         let end_ms = |fault: &Injection| fault.at_ms.saturating_add(fault.for_ms);
         let has_lull = |fault: &Injection| match fault.fault {
@@ -61,11 +61,11 @@ impl Lulls {
     }
 }
 
-/// A client that leaves out its changes during lulls, and goes on reading.
+/// Request generator that skips writes during quiet periods, and keeps reading.
 pub(super) struct Lulled {
     inner: Box<dyn Requests>,
     lulls: Lulls,
-    /// Whether its last request was left out, which its workload hears as a failure.
+    /// True if the last request was skipped; the inner generator is then told that it failed.
     has_left_out: bool,
 }
 
@@ -83,7 +83,7 @@ impl Requests for Lulled {
         match self.inner.next(now_ns, left_out.as_ref().or(last)) {
             Turn::Ask(request) if !request.changes_nothing() && self.lulls.contain(now_ns) => {
                 self.has_left_out = true;
-                // A client without a rate would come back at once, for ever.
+                // Wait briefly, because a client without a rate limit would otherwise spin.
                 Turn::WaitUntil(now_ns + NS_PER_MS)
             }
             turn => turn,
@@ -124,7 +124,7 @@ mod tests {
         assert_eq!(found, [2_250..2_950, 3_800..4_400, 5_250..5_550]);
     }
 
-    /// How often a client reads and writes in a stretch of time.
+    /// Returns the numbers of reads and writes that `client` requests during `within_ms`.
     fn asked(plan: &Plan, client: u32, within_ms: Range<u64>) -> (u32, u32) {
         let workload = plan.workload.open(0).expect("it is a workload");
         let mut requests = plan.requests(&workload, client);

@@ -1,15 +1,15 @@
-//! Several workloads side by side: each has clients and objects of its own, and is judged by what it
-//! promises.
+//! Runs several workloads side by side. Each has its own clients and objects, and is checked
+//! against its own guarantees.
 //!
-//! The first one is what runs alone otherwise, with all its clients and its rate. The others are added to
-//! it, so that nothing is asked less often than before. One stream of operations of all kinds would have
-//! made each client wait for the slowest kind.
+//! The first workload is the one that would otherwise run alone, and keeps all its clients and its
+//! rate. The others are added on top, so that no operation becomes rarer. A single stream of all
+//! kinds of operations would make each client wait for the slowest kind.
 //!
 //! ```text
-//! draw     which workloads a store gets, and their shares
-//! open     what their clients ask, during the load and at the end
-//! lull     when most of them only read
-//! header   what a history says of them
+//! generate       chooses a store's workloads and their rates
+//! open           generates the clients' requests and the final reads
+//! quiet_period   suspends most writes during some faults
+//! header         describes the workloads in the history header
 //! ```
 
 mod draw;
@@ -30,24 +30,24 @@ pub use self::open::OpenPart;
 use super::{Bind, Plan, WorkloadPlan};
 use crate::seed::derived_seed;
 
-/// The name under which they run together.
+/// Name of the workload that combines several others.
 pub(crate) const MIXED: &str = "mixed";
 
-/// Workloads that run side by side, at least one.
+/// A non-empty list of workloads that run side by side.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "Vec<Strand>", into = "Vec<Strand>")]
 pub struct Mixed(Vec<Strand>);
 
-/// One of several workloads.
+/// One workload within a mixed workload.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct Strand {
     #[serde(flatten)]
     workload: WorkloadPlan,
-    /// Whether its clients stay at their nodes: one half only reads, and the other one only changes.
+    /// True if the clients are pinned to their nodes; half of them only read, and half only write.
     ///
-    /// Clients that follow the leader all wait at it when it is cut off. A reader never waits behind a
-    /// write, so it sees what the old leader still answers. The writer at the new one has not waited
-    /// either.
+    /// Clients that follow the leader all block on it when it is partitioned. A pinned reader never
+    /// waits behind a write, so it sees what the old leader still returns, while a writer at the
+    /// new leader makes progress.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     posted: bool,
 }
@@ -59,7 +59,7 @@ impl From<WorkloadPlan> for Strand {
 }
 
 impl Strand {
-    /// What tells it from the others, for people.
+    /// Returns a human-readable name that distinguishes this workload from the other parts.
     fn label(&self) -> String {
         let (name, options) = (self.workload.name(), self.workload.options());
         match (self.posted, options.cas_percent, options.deletes_percent) {
@@ -141,7 +141,7 @@ impl JsonSchema for Mixed {
 }
 
 impl Mixed {
-    /// All of them, in their order.
+    /// Returns the component workloads, in order.
     pub(super) fn parts(&self) -> impl Iterator<Item = &WorkloadPlan> {
         self.0.iter().map(|strand| &strand.workload)
     }
@@ -154,7 +154,7 @@ impl Mixed {
         &mut self.0[0].workload
     }
 
-    /// Each workload has a seed of its own, and the first has that of the plan.
+    /// Gives the first workload `seed`, and each of the others a seed derived from it.
     pub(super) fn set_seed(&mut self, seed: u64) {
         for (number, strand) in (0..).zip(&mut self.0) {
             let own = if number == 0 { seed } else { derived_seed(seed, number) };
@@ -162,7 +162,7 @@ impl Mixed {
         }
     }
 
-    /// Gives the first workload this rate. The others keep their proportions to it.
+    /// Sets the rate of the first workload, and scales the others in proportion.
     pub(super) fn set_rate(&mut self, rate: u32) {
         let before = u64::from(self.first().options().rate).max(1);
         for strand in &mut self.0 {
@@ -173,12 +173,12 @@ impl Mixed {
         self.first_mut().options_mut().rate = rate;
     }
 
-    /// What people call each of them.
+    /// Returns the human-readable name of each component workload.
     pub(crate) fn labels(&self) -> impl Iterator<Item = String> {
         self.0.iter().map(Strand::label)
     }
 
-    /// The others, if any are left.
+    /// Returns this workload without the part called `label`, or `None` if no part remains.
     pub(crate) fn without(&self, label: &str, seed: u64) -> Option<WorkloadPlan> {
         let others = self.0.iter().filter(|strand| strand.label() != label);
         let mut workload = match &others.cloned().collect::<Vec<_>>()[..] {
@@ -190,7 +190,7 @@ impl Mixed {
         Some(workload)
     }
 
-    /// The clients of each workload.
+    /// Returns the range of client indices of each component workload.
     fn clients(&self) -> impl Iterator<Item = Range<u32>> {
         self.parts().scan(0, |first, part| {
             let own = *first..*first + part.clients();
@@ -199,14 +199,14 @@ impl Mixed {
         })
     }
 
-    /// The workload of a client, with all clients of it.
+    /// Returns the part that `client` belongs to, and that part's range of clients.
     fn of_client(&self, client: u32) -> Option<(&Strand, Range<u32>)> {
         self.0.iter().zip(self.clients()).find(|(_, clients)| clients.contains(&client))
     }
 }
 
 impl Plan {
-    /// What a client does about an operation that did not succeed.
+    /// Returns the retry policy of `client`, which depends on its workload.
     pub(crate) fn retry_of(&self, client: u32) -> Retry {
         let WorkloadPlan::Mixed(mixed) = &self.workload else { return self.retry() };
         match mixed.of_client(client) {
@@ -216,7 +216,7 @@ impl Plan {
         }
     }
 
-    /// Which nodes a client asks, and the number from which its first one follows.
+    /// Returns the node selection policy of `client`, and the index that determines its first node.
     pub(crate) fn bind_of(&self, client: u32) -> (Bind, u32) {
         let WorkloadPlan::Mixed(mixed) = &self.workload else { return (self.bind, client) };
         match mixed.of_client(client) {

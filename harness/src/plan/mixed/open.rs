@@ -1,4 +1,4 @@
-//! What the clients of several workloads ask, during the load and at the end.
+//! Generates the requests of a mixed workload's clients, and its final reads.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -11,12 +11,12 @@ use super::{Mixed, Strand};
 use crate::client::final_reads::Share;
 use crate::plan::{OpenWorkload, Plan};
 
-/// How long a client that stays at its node leaves it alone after a refusal, and in a lull. A node
-/// that does not lead refuses every change.
+/// Pause of a pinned writer after a failed request, and between requests in a quiet period. A node
+/// that is not the leader rejects every write.
 const REST_NS: u64 = 40_000_000;
 
 impl Mixed {
-    /// What the names of each workload's objects begin with.
+    /// Returns each workload's key prefix, which keeps its objects apart from those of the others.
     fn prefixes(&self) -> impl Iterator<Item = String> {
         let name = |place: usize| self.0[place].workload.name();
         (0..self.0.len()).map(move |place| {
@@ -44,20 +44,20 @@ impl Mixed {
     }
 }
 
-/// One of several workloads, ready to be asked.
+/// An instantiated part of a mixed workload, with its clients and key prefix.
 #[derive(Debug, Clone)]
 pub struct OpenPart {
     pub(crate) workload: OpenWorkload,
-    /// What its clients ask by turns if they stay at their nodes: reads alone, and changes alone.
+    /// For pinned clients: the read-only and write-only workloads, assigned alternately.
     posts: Option<[OpenWorkload; 2]>,
-    /// Its clients among all.
+    /// Indices of this part's clients among all clients.
     pub(crate) clients: Range<u32>,
-    /// What the names of its objects begin with.
+    /// Prefix of this part's keys.
     prefix: String,
 }
 
 impl OpenPart {
-    /// Its share of the keys that may have been written, by their own names.
+    /// Returns the keys that belong to this part, with its prefix removed.
     fn own_keys(&self, keys: &BTreeSet<Arc<str>>, others: &[OpenPart]) -> BTreeSet<Arc<str>> {
         let is_other = |key: &str| {
             let longer = others.iter().filter(|other| other.prefix.len() > self.prefix.len());
@@ -67,7 +67,7 @@ impl OpenPart {
         own.filter_map(|key| key.strip_prefix(&*self.prefix)).map(Arc::from).collect()
     }
 
-    /// What each live node is asked for at the end.
+    /// Returns the final reads for each live node, with prefixed keys.
     fn final_reads(&self, keys: &BTreeSet<Arc<str>>, live: &[String]) -> Vec<Share> {
         let named = |requests: Vec<squall_workloads::Request>| {
             requests.iter().map(|request| request.prefixed(&self.prefix)).collect()
@@ -79,9 +79,9 @@ impl OpenPart {
     }
 }
 
-/// One workload at the end of a run: what reads it once more, and what shows whether a node refuses.
+/// One workload at the end of a run, which supplies the final reads and the probe requests.
 pub(crate) struct LastPart<'a> {
-    /// Its place among all; the first is 0.
+    /// Index of the workload within the mixed workload.
     pub(crate) place: u32,
     part: Option<&'a OpenPart>,
     whole: &'a OpenWorkload,
@@ -89,7 +89,7 @@ pub(crate) struct LastPart<'a> {
 }
 
 impl LastPart<'_> {
-    /// What each live node is asked for.
+    /// Returns the final reads for each live node.
     pub(crate) fn final_reads(&self, live: &[String]) -> Vec<Share> {
         match self.part {
             Some(part) => part.final_reads(&self.keys, live),
@@ -97,7 +97,7 @@ impl LastPart<'_> {
         }
     }
 
-    /// What nodes are asked for to see whether they refuse.
+    /// Returns the requests that test whether a node rejects operations.
     pub(crate) fn probes(&self) -> Vec<squall_workloads::Request> {
         match self.part {
             Some(part) => {
@@ -108,7 +108,7 @@ impl LastPart<'_> {
         }
     }
 
-    /// Whether queues are drained, which takes longer than a read.
+    /// Returns true if the final reads drain queues, which takes longer than a plain read.
     pub(crate) fn drains(&self) -> bool {
         let workload = self.part.map_or(self.whole, |part| &part.workload);
         matches!(workload, OpenWorkload::Transactions(it) if it.kind() == TransactionKind::Queue)
@@ -116,7 +116,7 @@ impl LastPart<'_> {
 }
 
 impl OpenWorkload {
-    /// The workloads to be read at the end, without those that were left out.
+    /// Returns the workloads that get final reads, except those whose index is in `excluded`.
     pub(crate) fn last_parts(
         &self,
         keys: &BTreeSet<Arc<str>>,
@@ -135,7 +135,7 @@ impl OpenWorkload {
         .collect()
     }
 
-    /// The place of the workload that a client works for.
+    /// Returns the index of the workload that `client` belongs to.
     pub(crate) fn part_of(&self, client: u32) -> u32 {
         let OpenWorkload::Mixed(parts) = self else { return 0 };
         let place = parts.iter().position(|part| part.clients.contains(&client));
@@ -144,7 +144,7 @@ impl OpenWorkload {
 }
 
 impl Plan {
-    /// What one client of several workloads asks.
+    /// Returns the request generator for one client of a mixed workload.
     pub(in crate::plan) fn requests_of(
         &self,
         parts: &[OpenPart],
@@ -169,7 +169,8 @@ impl Plan {
     }
 }
 
-/// A client that changes objects at one node, whether that leads or not.
+/// Request generator that writes to one fixed node, and backs off after failures and in quiet
+/// periods.
 struct Posted(Box<dyn Requests>, Lulls);
 
 impl Requests for Posted {
@@ -182,7 +183,7 @@ impl Requests for Posted {
     }
 }
 
-/// A client whose objects have names of their own.
+/// Request generator that adds a prefix to every key.
 struct Renamed {
     inner: Box<dyn Requests>,
     prefix: String,

@@ -1,8 +1,9 @@
-//! The profile `combos`: faults that come together in ways which replicated stores get wrong.
+//! Generates the schedule of the `combos` profile: combinations of faults that replicated stores
+//! tend to mishandle.
 //!
-//! Faults that are drawn one by one rarely meet like this: a leader that is lost just as a stale follower
-//! returns, say. `combos.toml` lists them. None is made for one store, and each is dealt once before any
-//! comes again.
+//! Independent random faults rarely coincide like this, for example a leader failing just as a
+//! stale follower returns. `combos.toml` lists the combinations. None is specific to one store, and
+//! each is used once before any is repeated.
 
 use std::sync::LazyLock;
 
@@ -17,16 +18,16 @@ use crate::plan::{INJECTIONS_MAX, Injection, Timing, node_names};
 use crate::seed::{generator, shuffle};
 use crate::systems::SystemPlan;
 
-/// From the end of one combination to the begin of the next, in milliseconds.
+/// Gap between the end of one combination and the start of the next.
 const REST_MS: std::ops::RangeInclusive<u64> = 250..=450;
 
-/// The takeover that the times of the table fit, in milliseconds.
+/// Failover time that the timings in `combos.toml` assume.
 const TAKES_OVER_MS: u64 = 300;
 
-/// How long a store with such a takeover needs to settle.
+/// Settling time of a store with that failover time.
 const SETTLES_IN_MS: u64 = 1_150;
 
-/// Most by which times are stretched, in percent: a minute then still has room for three combinations.
+/// Maximum scale factor for the timings, in percent; three combinations still fit in a minute.
 const STRETCH_MAX: u64 = 700;
 
 #[derive(Debug, Deserialize)]
@@ -38,9 +39,9 @@ struct Table {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Combo {
-    /// Nodes that it needs; three if it does not say.
+    /// Minimum number of nodes; three by default.
     nodes_min: Option<u32>,
-    /// How much longer than usual the store needs afterwards.
+    /// Extra time that the store needs to recover afterwards.
     #[serde(default)]
     rests_ms: u64,
     step: Vec<Step>,
@@ -60,7 +61,7 @@ static COMBOS: LazyLock<Vec<Combo>> = LazyLock::new(|| {
     table.expect("a test reads the table").combo
 });
 
-/// By how many percent the times of the table are stretched for a store.
+/// Returns the factor, in percent, by which the timings are scaled for `system`.
 fn stretch(system: &SystemPlan, slot_ms: u64) -> u64 {
     let percent = match system.settings().rhythm() {
         Some(rhythm) => 100 * rhythm.takes_over_ms / TAKES_OVER_MS,
@@ -69,7 +70,7 @@ fn stretch(system: &SystemPlan, slot_ms: u64) -> u64 {
     percent.clamp(100, STRETCH_MAX)
 }
 
-/// A fault of the table, with all its times stretched.
+/// Parses a fault from `combos.toml`, scaling all its times by `percent`.
 fn stretched(fault: &Value, percent: u64) -> Fault {
     fn walk(value: &mut Value, percent: u64) {
         for (name, field) in value.as_object_mut().into_iter().flatten() {
@@ -84,10 +85,11 @@ fn stretched(fault: &Value, percent: u64) -> Fault {
     codec::from_value(&fault).expect("a test reads every fault of the table")
 }
 
-/// Draws as many combinations of these kinds as fit into the storm. A store settles in `slot_ms`.
+/// Generates as many combinations of `kinds` as fit into the fault phase. `slot_ms` is the store's
+/// settling time.
 ///
 /// # Errors
-/// If none fits the system or the time.
+/// If no combination suits the system or fits into the fault phase.
 pub(super) fn draw(
     seed: u64,
     (system, slot_ms): (&SystemPlan, u64),
@@ -117,7 +119,7 @@ pub(super) fn draw(
             round.clone_from(&all);
             shuffle(&mut round, &mut rng);
         }
-        // Near the end, a shorter one may still have room.
+        // Near the end of the fault phase, a shorter combination may still fit.
         let length_ms = |combo: &Combo| {
             let ends = combo.step.iter().map(|step| step.at_ms.1 + step.for_ms.1);
             ends.max().unwrap_or(0) * percent / 100

@@ -1,9 +1,9 @@
-//! The schedule of a plan: which faults, when, for how long, how hard, against whom. A pure
-//! function of a [`Recipe`] and a seed.
+//! Generates a plan's fault schedule (kinds, times, durations, intensities and targets) as a pure
+//! function of a [`ScheduleRecipe`] and a seed.
 //!
-//! Every concern has a generator of its own (times, kinds, figures and targets, aims), so that
-//! another interval moves no kind and another kind no time. What a recipe can be called by a name
-//! is in [`profiles`]; what a schedule as a whole does to the cluster in [`outage`].
+//! Times, kinds, parameters and targets each have their own random stream, so that changing the
+//! intervals does not change the kinds, and vice versa. [`profiles`] has the named recipes, and
+//! [`outage`] computes a schedule's effect on the cluster's majority.
 
 mod combos;
 pub mod outage;
@@ -27,64 +27,64 @@ use crate::seed::shuffle;
 use crate::systems::SystemPlan;
 use crate::systems::rhythm::Rhythm;
 
-/// From one injection to the next where only their length is given: about a slot.
+/// Interval between injections if only their duration is given; about the length of a slot.
 const EVERY_MS: RangeInclusive<u64> = 1_000..=2_400;
-/// How long a fault lasts where only the intervals are given: what slots come to.
+/// Duration of a fault if only the interval is given; similar to that of slotted faults.
 const FOR_MS: RangeInclusive<u64> = 750..=1_700;
 
-/// What a schedule is drawn from.
+/// The parameters from which a fault schedule is generated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recipe {
-    /// Kinds of faults; each appears before any appears again.
+    /// Fault kinds to inject; every kind is used once before any is repeated.
     pub kinds: Vec<String>,
-    /// Whether each of them must appear: they were asked for by name. Else a short storm has some
-    /// of them.
+    /// True if every kind must appear, because the user named them. Otherwise a short fault phase
+    /// gets a subset.
     pub all: bool,
-    /// Whom they hit.
+    /// Policy for choosing the targets.
     pub aim: Aim,
-    /// From one injection to the next, in milliseconds. None, and no length either: the storm is
-    /// cut into equal slots, one fault in each.
+    /// Interval between injections, in ms. If neither this nor a duration is given, the fault phase
+    /// is divided into equal slots with one fault each.
     pub every_ms: Option<RangeInclusive<u64>>,
-    /// How long each lasts.
+    /// Duration of each fault.
     pub lasts: Lasts,
-    /// How hard they are, in percent of the way from the mildest to the hardest that a kind draws.
+    /// Range of intensities, from 0 (a kind's mildest parameters) to 100 (its harshest).
     pub intensity: RangeInclusive<u32>,
 }
 
-/// Whom the faults of a schedule hit.
+/// Policy for choosing the nodes that a schedule's faults target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Aim {
-    /// Whoever each draws.
+    /// Each fault chooses its own random targets.
     Drawn,
-    /// Whoever leads when it is due.
+    /// The node that is the leader when the fault is injected.
     Leader,
-    /// Always the same node.
+    /// The same node for every fault.
     OneNode,
-    /// As many nodes at once as can be away while a majority is left.
+    /// As many nodes at once as still leave a majority.
     Minority,
-    /// As many nodes at once as leave no majority.
+    /// Just enough nodes at once to leave no majority.
     Majority,
-    /// Whoever is at a point where nodes were crashed least often.
+    /// The node that reaches the least-tested crash point.
     CrashPoint,
-    /// All nodes at once; only a power failure can do that.
+    /// All nodes at once; applies only to power failures.
     All,
-    /// Whom each step of a combination of faults names. The combinations bring their own times.
+    /// The targets named by each step of a fault combination, which also sets the timing.
     Combined,
 }
 
-/// How long the faults of a schedule last.
+/// Duration of the faults in a schedule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Lasts {
-    /// What the intervals suggest.
+    /// A default duration that suits the intervals between faults.
     Suggested,
-    /// So many milliseconds.
+    /// A random duration in this range, in milliseconds.
     Between(RangeInclusive<u64>),
-    /// One fault, for the whole storm.
+    /// A single fault that lasts for the whole fault phase.
     Storm,
 }
 
 impl From<Vec<String>> for Recipe {
-    /// All of these kinds in equal slots, of any intensity, against whomever they draw.
+    /// Requires all of `kinds`, in equal slots, with any intensity and random targets.
     fn from(kinds: Vec<String>) -> Recipe {
         Recipe {
             kinds,
@@ -97,13 +97,13 @@ impl From<Vec<String>> for Recipe {
     }
 }
 
-/// When a fault begins and how long it lasts, in milliseconds.
+/// Start time and duration of a fault, in milliseconds.
 type Period = (u64, u64);
 
-/// Draws a schedule for a system, and the failure domains of its nodes, if they are in any.
+/// Generates a fault schedule for a system and its topology, if it has one.
 ///
 /// # Errors
-/// If the storm is too short for every kind to appear that must, or has room for more than
+/// If the fault phase is too short for all required kinds, or would have more than
 /// [`INJECTIONS_MAX`] faults.
 pub fn draw(
     seed: u64,
@@ -140,12 +140,12 @@ pub fn draw(
     dice.topology = topology;
     dice.intensity = recipe.intensity.clone();
     let one_node = nodes[aims.random_range(0..nodes.len())].clone();
-    // A takeover is what such a store is to be seen at. Some faults hit others all the same.
+    // For a store with a known failover time, aim most faults at the leader to exercise failover.
     let hunts = recipe.aim == Aim::Drawn
         && rhythm.is_some_and(|rhythm| rhythm.takes_over_ms > 0)
         && capabilities.contains(&Capability::Leader);
-    // At crash points a change of the members is only an occasion. Stores that need seconds of calm for
-    // one would never get to it.
+    // With crash points, membership changes only serve to reach more of them. Only `raft` gets
+    // them, since other stores need seconds without faults to complete one.
     let is_beside = |kind: &str| {
         recipe.aim == Aim::CrashPoint && kind == "membership" && recipe.kinds.len() > 1
     };
@@ -159,7 +159,7 @@ pub fn draw(
             shuffle(&mut round, &mut kinds);
         }
         let kind = round.pop().expect("a round was just dealt");
-        // A power failure loses most where several nodes have it at once.
+        // A power failure loses the most data when it hits several nodes at once.
         let is_blackout = matches!(kind.as_str(), "power" | "torn");
         let aim = if hunts && place % 4 != 3 && !is_blackout { Aim::Leader } else { recipe.aim };
         for aim in aims_of(aim, &nodes, &one_node, &mut aims) {
@@ -189,8 +189,8 @@ pub fn draw(
     Ok(schedule)
 }
 
-/// Gives a power failure the nodes of its aim. At a crash point it hits only the node that is held there,
-/// as the disks of others could not be asked meanwhile.
+/// Adjusts a power failure's targets to the policy. At a crash point it hits only the blocked node,
+/// because the other nodes' disks cannot be queried meanwhile.
 fn as_aimed(aim: Aim, fault: Fault) -> Fault {
     match fault {
         Fault::Power(_) if aim == Aim::All => Fault::Power(Power { hits: Hits::All }),
@@ -203,7 +203,7 @@ fn as_aimed(aim: Aim, fault: Fault) -> Fault {
     }
 }
 
-/// Whom the faults of one period hit, one each; `None` is whoever the fault draws.
+/// Returns one target for each fault of a period; `None` lets the fault choose at random.
 fn aims_of(
     aim: Aim,
     nodes: &[String],
@@ -214,11 +214,12 @@ fn aims_of(
     let n_together = match aim {
         Aim::Drawn | Aim::All | Aim::Combined => return vec![None],
         Aim::Leader => return vec![Some(TargetChoice::Leader)],
-        // The second one waits through the election and the return that the first one causes.
+        // The second fault stays armed through the election and the restart that the first one
+        // causes.
         Aim::CrashPoint => return vec![Some(TargetChoice::Source); 2],
         Aim::OneNode => return vec![Some(TargetChoice::Node(one_node.to_owned()))],
         Aim::Minority => nodes.len() - majority,
-        // Of an even number half is enough.
+        // With an even number of nodes, half of them is enough.
         Aim::Majority => nodes.len() - majority + 1,
     };
     let mut order: Vec<&String> = nodes.iter().collect();
@@ -227,7 +228,7 @@ fn aims_of(
     together.map(|node| Some(TargetChoice::Node(node.clone()))).collect()
 }
 
-/// The periods of all faults; of too many one more than a plan may have.
+/// Generates the start and duration of every fault, stopping at one more than a plan may have.
 fn draw_hours(
     rng: &mut ChaCha8Rng,
     timing: &Timing,
@@ -252,10 +253,10 @@ fn draw_hours(
     periods
 }
 
-/// Cuts the storm into equal slots and puts one fault into each: lengths are 45 to 100 % of a slot
-/// and starts may lie late in it, so that neighbours sometimes overlap. There are as many slots as
-/// kinds, unless nobody named the kinds and there is no room for all of them. Where a store's own times
-/// are known, faults last as long as it needs, and no neighbours overlap.
+/// Divides the fault phase into equal slots with one fault each. A fault lasts 45 to 100 % of its
+/// slot and may start late, so neighbours sometimes overlap. There are at least as many slots as
+/// kinds, unless the kinds are implicit and do not all fit. If the store's recovery times are known
+/// and fit in a slot, faults last as long as it needs and do not overlap.
 fn draw_slots(
     rng: &mut ChaCha8Rng,
     timing: &Timing,
@@ -263,13 +264,13 @@ fn draw_slots(
     (slot_ms, rhythm): (u64, Option<Rhythm>),
 ) -> Vec<Period> {
     let n_kinds = recipe.kinds.len() as u64;
-    // In much shorter slots faults stand in each other's way: there is no leader to be found, and
-    // nothing is proved. Only who names the kinds gets them.
+    // Much shorter slots leave no time to elect a leader, which makes the run vacuous. Allow them
+    // only if the user named the kinds.
     let room = if recipe.all { n_kinds } else { timing.storm_ms / (slot_ms * 7 / 8) };
     let count = (timing.storm_ms / slot_ms).max(n_kinds.min(room)).max(1);
     let slot_ms = timing.storm_ms / count;
     let end_ms = timing.warm_up_ms + timing.storm_ms;
-    // Even where a slot has no room for the node's return, a fault should outlast a takeover.
+    // Even if a slot is too short for the node to restart, a fault should outlast a failover.
     let least_ms = rhythm.filter(|it| it.takes_over_ms > 0).map_or(0, |it| *it.lasts_ms().start());
     let rhythm = rhythm.filter(|rhythm| slot_ms >= rhythm.cycle_ms());
     let period = |place: u64| {

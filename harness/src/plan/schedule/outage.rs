@@ -1,35 +1,35 @@
-//! What a schedule as a whole does to the cluster: whether it ever leaves a majority.
+//! Computes how long a fault schedule leaves the cluster without a majority of nodes.
 
 use std::collections::BTreeMap;
 
 use crate::plan::Plan;
 
-/// Of the storm, in percent: with less than a tenth of it left clients can prove little.
+/// Share of the fault phase without a majority from which clients can prove little.
 const MOST_PERCENT: u64 = 90;
 
-/// The beginning or the end of a fault that takes nodes away.
+/// The start or end of a fault that makes nodes unavailable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Change {
     at_ms: u64,
-    /// At the same moment beginnings come first, so that nothing ends that has not begun.
+    /// Starts sort before ends at the same time, so that no fault ends before it has started.
     is_end: bool,
     taken: Taken,
 }
 
-/// How many nodes a fault takes away.
+/// Number of nodes that a fault makes unavailable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Taken {
-    /// Others than other faults take.
+    /// This many nodes, distinct from those that other faults hit.
     Nodes(usize),
-    /// All of a failure domain, which may be away for other reasons too.
+    /// A failure domain of this size, whose nodes may also be down for other reasons.
     Domain(usize),
 }
 
-/// The nodes that are away at a moment.
+/// Counts of the nodes that are unavailable at one moment.
 #[derive(Debug, Default)]
 struct Away {
     nodes: usize,
-    /// Sizes of the failure domains that are away, each with how often.
+    /// Number of active domain failures, by domain size.
     domains: BTreeMap<usize, usize>,
 }
 
@@ -54,16 +54,16 @@ impl Away {
     }
 }
 
-/// For how many milliseconds of the storm no majority of the nodes is up, if that is nearly all of
-/// it. Only faults that are sure to take whole nodes away count, each others than the rest, as they
-/// skip nodes that are away; so what is found is there if each finds its nodes. A domain that is
-/// lost may have any of these nodes in it.
+/// Returns the time without a majority of nodes, if that is nearly the whole fault phase.
+///
+/// Only faults that surely take whole nodes down count. Their targets are assumed to be distinct,
+/// since faults skip nodes that are already down, but a failed domain may contain any of them.
 pub fn without_majority_ms(plan: &Plan) -> Option<u64> {
     let without_ms = total_without_majority_ms(plan);
     (without_ms * 100 >= plan.timing.storm_ms * MOST_PERCENT).then_some(without_ms)
 }
 
-/// The same, however little it is.
+/// Returns the total time for which the schedule leaves no majority of nodes.
 fn total_without_majority_ms(plan: &Plan) -> u64 {
     let n_nodes = plan.system.nodes() as usize;
     let mut changes = changes(plan, n_nodes);
@@ -114,7 +114,7 @@ mod tests {
     use crate::plan::{Injection, tests::plan_of};
     use crate::seed::generator;
 
-    /// The same, millisecond by millisecond.
+    /// Reference implementation: counts the milliseconds without a majority one by one.
     fn by_looking_at_each_moment(plan: &Plan) -> u64 {
         let n_nodes = plan.system.nodes() as usize;
         let has_no_majority = |ms: &u64| {

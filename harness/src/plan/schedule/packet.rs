@@ -1,8 +1,7 @@
-//! A packet that a fault waits for, in a plan as `before-packet`: who sends it, to whom, and how
-//! large it is.
+//! Matches packets for the `before-packet` trigger by sender, receiver and size.
 //!
-//! Who plays a role is settled packet by packet, from who is known to lead when it comes to the
-//! switch; a leader that changes meanwhile changes whose packets count, and not how many did.
+//! Roles are evaluated per packet, from the known leaders when it reaches the switch. A leader
+//! change affects which later packets match, but does not reset the count.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -44,26 +43,27 @@ pub enum End {
     Clients,
 }
 
-/// A packet that came to the switch.
+/// Sender, receiver and size of a packet that reached the switch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Packet<'a> {
-    /// A node, or [`CLIENTS`].
+    /// Name of the sending node, or [`CLIENTS`].
     pub from: &'a str,
-    /// A node, or [`CLIENTS`].
+    /// Name of the receiving node, or [`CLIENTS`].
     pub to: &'a str,
-    /// Bytes of its payload.
+    /// Size of the payload.
     pub bytes: u64,
 }
 
 impl Packet<'_> {
-    /// The node of the event: who sent it, or who is to get what clients sent.
+    /// Returns the node that the event is attributed to: the sender, or the receiver if a client
+    /// sent it.
     pub fn node(&self) -> &str {
         if self.from == CLIENTS { self.to } else { self.from }
     }
 }
 
 impl NthPacket {
-    /// Whether it is one of those that are waited for, while these lead.
+    /// Returns true if `packet` matches this trigger, given the current `leaders`.
     pub fn fits(&self, packet: &Packet<'_>, leaders: &BTreeSet<String>) -> bool {
         let is = |end: &Option<End>, id: &str| end.as_ref().is_none_or(|end| end.is(id, leaders));
         is(&self.from, packet.from)
@@ -71,17 +71,18 @@ impl NthPacket {
             && self.min_bytes.is_none_or(|least| packet.bytes >= least)
     }
 
-    /// The ends that are named.
+    /// Returns the sender and receiver that are specified.
     pub(super) fn ends(&self) -> impl Iterator<Item = &End> {
         self.from.iter().chain(&self.to)
     }
 
-    /// Whether who leads must be known.
+    /// Returns true if matching requires knowing the leader.
     pub(super) fn has_roles(&self) -> bool {
         self.ends().any(|end| matches!(end, End::Leader | End::Follower))
     }
 
-    /// Whether such a packet would be one to its own sender, which no network sees.
+    /// Returns true if sender and receiver are the same, so that no packet on the network can
+    /// match.
     pub(super) fn is_to_itself(&self) -> bool {
         self.from.is_some() && self.from == self.to && self.from != Some(End::Follower)
     }
@@ -109,7 +110,7 @@ impl fmt::Display for End {
     }
 }
 
-/// For a report: ` from the leader to n2, of 100 bytes or more`.
+/// Formats the conditions for a report: ` from the leader to n2, of 100 bytes or more`.
 impl fmt::Display for NthPacket {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (word, end) in [("from", &self.from), ("to", &self.to)] {
@@ -128,7 +129,7 @@ impl fmt::Display for NthPacket {
 mod tests {
     use super::*;
 
-    /// Which of these packets fit while `leaders` lead.
+    /// Asserts that exactly the `expected` packets match the trigger, given `leaders`.
     fn check(nth: &str, leaders: &[&str], expected: &[(&str, &str, u64)]) {
         let nth: NthPacket = serde_json::from_str(nth).expect("a packet to wait for");
         let leaders = leaders.iter().map(ToString::to_string).collect();

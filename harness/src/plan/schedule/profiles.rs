@@ -1,5 +1,5 @@
-//! Storms by name: the one table of which kinds, against whom, how often, how long and how hard.
-//! And `swarm`, which draws its kinds.
+//! Defines the named fault profiles, each with its kinds, targets, timing and intensity, and the
+//! random subsets of `swarm`.
 
 use rand::RngExt;
 
@@ -7,46 +7,46 @@ use super::{Aim, Lasts, Recipe};
 use crate::plan::Injection;
 use crate::seed::generator;
 
-/// A storm with a name.
+/// A named recipe for a fault schedule.
 #[derive(Debug, Clone, Copy)]
 pub struct Profile {
-    /// What `--faults` takes.
+    /// Name of the profile in `--faults`.
     pub name: &'static str,
-    /// One line for people.
+    /// One-line description for users.
     pub about: &'static str,
-    /// Kinds; those that a system cannot take are left out.
+    /// Fault kinds; those that a system does not support are omitted.
     pub kinds: &'static [&'static str],
-    /// Whom they hit.
+    /// Policy for choosing the targets.
     pub aim: Aim,
-    /// From one injection to the next, in milliseconds; none: equal slots.
+    /// Range of intervals between injections, in ms; `None` means equal slots.
     pub every_ms: Option<(u64, u64)>,
-    /// How long they last, in milliseconds.
+    /// Duration of each fault.
     pub for_ms: For,
-    /// How hard, in percent of the way from the mildest to the hardest.
+    /// Range of intensities, from 0 (mildest) to 100 (harshest).
     pub intensity: (u32, u32),
-    /// Whether two faults of different kinds begin almost at once, in the order of `kinds`.
+    /// True if faults come in pairs of different kinds that start almost together, in `kinds`
+    /// order.
     pub in_pairs: bool,
 }
 
-/// The second fault of a pair begins at most so many milliseconds after the first: a leader that is
-/// cut off still takes itself for one.
+/// Maximum delay of a pair's second fault; an isolated leader has not yet stepped down by then.
 const PAIR_MS: u64 = 120;
 
-/// How long the faults of a profile last.
+/// Duration of the faults in a profile.
 #[derive(Debug, Clone, Copy)]
 pub enum For {
-    /// As the intervals suggest.
+    /// A default duration that suits the intervals between faults.
     Suggested,
-    /// Between so many milliseconds.
+    /// A random duration between these bounds, in milliseconds.
     Between(u64, u64),
-    /// The whole storm.
+    /// The whole fault phase.
     Storm,
 }
 
-/// What is run if nothing else is said.
+/// Name of the profile that is used if `--faults` is not given.
 pub const DEFAULT: &str = "storm";
 
-/// Every profile.
+/// All built-in fault profiles.
 pub const PROFILES: &[Profile] = &[
     Profile {
         name: "storm",
@@ -157,7 +157,7 @@ pub const PROFILES: &[Profile] = &[
         about: "the current leader is repeatedly isolated, killed, paused or slowed down",
         kinds: &["partition", "kill", "pause", "stutter", "cpu"],
         aim: Aim::Leader,
-        // An election takes some 300 ms: the next leader has just begun.
+        // An election takes about 300 ms, so the next fault hits a new leader.
         every_ms: Some((1_000, 1_800)),
         for_ms: For::Between(500, 1_000),
         intensity: (50, 100),
@@ -168,7 +168,7 @@ pub const PROFILES: &[Profile] = &[
         about: "each new leader is isolated, killed or paused soon after its election, under load",
         kinds: &["partition", "kill", "pause"],
         aim: Aim::Leader,
-        // Shorter than an election and the first entries of its leader.
+        // Shorter than an election plus the new leader's first log entries.
         every_ms: Some((450, 900)),
         for_ms: For::Between(350, 800),
         intensity: (50, 100),
@@ -190,7 +190,7 @@ pub const PROFILES: &[Profile] = &[
              rarest of these crash points are tested first",
         kinds: &["power", "kill", "membership"],
         aim: Aim::CrashPoint,
-        // Of pairs. Some stores need two seconds to serve again.
+        // Interval between pairs of crashes. Some stores need two seconds to serve again.
         every_ms: Some((3_400, 4_200)),
         for_ms: For::Between(400, 900),
         intensity: (0, 100),
@@ -264,12 +264,12 @@ pub const PROFILES: &[Profile] = &[
 ];
 
 impl Profile {
-    /// The profile of that name.
+    /// Returns the profile called `name`, if there is one.
     pub fn named(name: &str) -> Option<&'static Profile> {
         PROFILES.iter().find(|profile| profile.name == name)
     }
 
-    /// What it says, of these of its kinds.
+    /// Returns this profile's recipe, restricted to `kinds`.
     pub fn recipe(&self, kinds: Vec<String>) -> Recipe {
         Recipe {
             kinds,
@@ -285,7 +285,7 @@ impl Profile {
         }
     }
 
-    /// Puts the faults of each pair next to each other, where the profile has pairs.
+    /// Moves the second fault of each pair right after the first, if the profile uses pairs.
     pub fn pair(&self, seed: u64, schedule: &mut [Injection]) {
         if !self.in_pairs {
             return;
@@ -304,8 +304,9 @@ impl Profile {
     }
 }
 
-/// A random part of `kinds`, at least one: each seed another one. What all kinds together never
-/// reach, as one hides another, a few may (Groce et al., "Swarm Testing", ISSTA 2012).
+/// Returns a random non-empty subset of `kinds`, unless it is empty. A subset can reach states that
+/// the full set does not, as one fault may mask another (Groce et al., "Swarm Testing", ISSTA
+/// 2012).
 pub fn swarm(seed: u64, kinds: &[String]) -> Vec<String> {
     let mut rng = generator(seed, "schedule.swarm");
     loop {

@@ -1,5 +1,5 @@
-//! Schedules: every kind appears, times keep to what was asked, aims hit whom they say, and the
-//! same seed gives the same.
+//! Tests of fault schedules: every requested kind appears, times stay in their ranges, profiles
+//! select the right targets, and generation is deterministic for a seed.
 
 use std::collections::BTreeSet;
 
@@ -51,7 +51,7 @@ fn every_kind_of_a_profile_exists_and_every_profile_draws_a_valid_plan() {
             let drawn: BTreeSet<&str> =
                 plan.schedule.iter().map(|injection| injection.fault.kind()).collect();
             let listed: BTreeSet<&str> = profile.kinds.iter().copied().collect();
-            // A usual storm has room for some combinations only.
+            // A fault phase of the default length has room for only some of the combinations.
             let is_some =
                 profile.aim == Aim::Combined && drawn.len() > 3 && drawn.is_subset(&listed);
             assert!(drawn == listed || is_some, "{} with seed {seed}: {drawn:?}", profile.name);

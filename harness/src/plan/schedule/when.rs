@@ -1,8 +1,8 @@
-//! What a fault waits for beside the time: events of the run, in a plan as `when`.
+//! Defines fault triggers (the `when` field of a plan): events that a fault waits for.
 //!
-//! From its time on the fault waits; the first event that fits lets it loose, against whoever it
-//! names, the node of the event itself (`"source"`) among them. If none fits in time, it is
-//! skipped, with that reason.
+//! A triggered fault is armed at its scheduled time and fires on the matching event. It may target
+//! the node on which the event occurred (`"source"`). If no event matches in time, the fault is
+//! skipped with that reason.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -70,44 +70,44 @@ pub(super) fn first() -> u64 {
     1
 }
 
-/// What was seen of a node, for whoever waits.
+/// An event observed on a node, which may fire a trigger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Seen {
-    /// It leads from now on.
+    /// The node became the leader.
     Leads,
-    /// It leads no more, or never did.
+    /// The node is not, or is no longer, the leader.
     Follows,
-    /// It has appended.
+    /// The node appended to its log.
     Appends,
-    /// It asks for an fsync.
+    /// The node called fsync.
     Syncs,
 }
 
 impl When {
-    /// Whether the nodes' traces tell of it, or of who leads when it comes.
+    /// Returns true if the trigger needs the nodes' traces, to see the event or to know the leader.
     pub fn is_traced(&self) -> bool {
         match self {
             When::LeaderElected(_) | When::Append(_) => true,
             When::BeforeFsync(_) => self.has_roles(),
             When::BeforePacket(nth) => nth.has_roles(),
-            // Who leads is a part of the point.
+            // A crash point includes whether the node is the leader.
             When::CrashPoint {} => true,
             When::Operations { .. } => false,
         }
     }
 
-    /// Whether the nodes' disks tell of it.
+    /// Returns true if the event is observed on the nodes' FUSE disks.
     pub fn is_of_disks(&self) -> bool {
         matches!(self, When::BeforeFsync(_) | When::CrashPoint {})
     }
 
-    /// Whether the network tells of it.
+    /// Returns true if the event is observed in the network switch.
     pub fn is_of_packets(&self) -> bool {
         matches!(self, When::BeforePacket(_))
     }
 
-    /// What is next to it where no disk can hold an fsync: our own nodes, kept at their traces,
-    /// have appended by then and synced nothing.
+    /// Returns the closest substitute for a disk trigger if there are no FUSE disks: `append`, at
+    /// which Squall's own nodes have written but not yet synced. `None` for other triggers.
     pub fn without_disks(&self) -> Option<When> {
         match self {
             When::BeforeFsync(nth) => Some(When::Append(nth.clone())),
@@ -116,7 +116,7 @@ impl When {
         }
     }
 
-    /// Which of the events of its kind on nodes it waits for, if of such a kind.
+    /// Returns the occurrence selector, if this is a trigger on a node's event.
     fn which(&self) -> Option<&Nth> {
         match self {
             When::LeaderElected(nth) | When::Append(nth) | When::BeforeFsync(nth) => Some(nth),
@@ -124,7 +124,7 @@ impl When {
         }
     }
 
-    /// Whether an event of a node is one of those that are waited for.
+    /// Returns true if `event` on `node` matches this trigger.
     pub fn fits(&self, node: &str, is_leader: bool, seen: Seen) -> bool {
         let nth = match (self, seen) {
             (When::LeaderElected(nth), Seen::Leads)
@@ -140,12 +140,12 @@ impl When {
         }
     }
 
-    /// Whether a packet is one of those that are waited for, while these nodes lead.
+    /// Returns true if `packet` matches this trigger, given the current `leaders`.
     pub fn fits_packet(&self, packet: &Packet<'_>, leaders: &BTreeSet<String>) -> bool {
         matches!(self, When::BeforePacket(nth) if nth.fits(packet, leaders))
     }
 
-    /// The how manyth of those that fit.
+    /// Returns which matching event fires the trigger, counting from 1.
     pub fn nth(&self) -> u64 {
         match self {
             When::BeforePacket(nth) => nth.nth,
@@ -153,7 +153,7 @@ impl When {
         }
     }
 
-    /// The nodes that it names.
+    /// Returns the node names that the trigger refers to.
     fn named_nodes(&self) -> impl Iterator<Item = &String> {
         let of_nodes = self.which().and_then(|nth| match nth.on.as_ref()? {
             On::Node(name) => Some(name),
@@ -170,7 +170,7 @@ impl When {
         of_nodes.into_iter().chain(of_packet)
     }
 
-    /// Whether it asks who leads.
+    /// Returns true if the trigger refers to the leader or a follower.
     fn has_roles(&self) -> bool {
         match self {
             When::BeforePacket(nth) => nth.has_roles(),
@@ -178,10 +178,10 @@ impl When {
         }
     }
 
-    /// Checks what a person wrote.
+    /// Checks that the trigger is valid for `system` and its `nodes`.
     ///
     /// # Errors
-    /// Names the word at fault, or what the system cannot tell.
+    /// A message that names the invalid value, or the event that the system cannot report.
     pub fn validate(&self, system: &SystemPlan, nodes: &[String]) -> Result<(), String> {
         if self.nth() == 0 {
             return Err("`nth` is 0; counting starts at 1".into());
@@ -211,7 +211,7 @@ impl When {
         }
     }
 
-    /// Its name in a plan.
+    /// Returns the trigger's name as it is written in a plan.
     pub fn name(&self) -> &'static str {
         match self {
             When::LeaderElected(_) => "leader-elected",
@@ -224,7 +224,7 @@ impl When {
     }
 }
 
-/// For a report: `append, the 5th on the leader`.
+/// Formats the trigger for a report: `append number 5 on the leader`.
 impl fmt::Display for When {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let When::Operations { completed } = self {

@@ -1,7 +1,7 @@
-//! Operations as text within a page: one column after the other, compressed, in base64.
+//! Encodes operations for embedding in a page: column by column, zlib-compressed, in base64.
 //!
-//! A million rows as JSON take 19 MB, as columns under 4 MB. The script reads them in the same
-//! order: `unpack` in assets/axis.js. zlib has a checksum, so that a damaged file is noticed.
+//! A million rows take 19 MB as JSON and under 4 MB as columns. `unpack` in assets/axis.js reads
+//! the columns in the same order. The zlib checksum detects a damaged file.
 
 use std::io::Write;
 
@@ -13,16 +13,16 @@ use squall_checker::history::operation::Outcome;
 
 use super::rows::Row;
 
-/// Rows ready for a page.
+/// Operation rows encoded for embedding in a page.
 #[derive(Debug)]
 pub(super) struct Packed {
-    /// Base64 of zlib.
+    /// The zlib-compressed columns, in base64.
     pub(super) text: String,
-    /// How many bytes the columns have: what the script must find.
+    /// Uncompressed size of the columns, which the script verifies.
     pub(super) bytes: usize,
 }
 
-/// Packs rows that are ordered by time. `told` has a line about each, or nothing.
+/// Encodes `rows`, which must be ordered by time. `descriptions` has one line per row, or is empty.
 pub(super) fn pack(rows: &[Row], n_clients: usize, told: &str) -> Packed {
     let mut columns: Vec<u8> = Vec::with_capacity(rows.len() * 9);
     columns.extend(rows.iter().map(|row| latency(row.took_us)));
@@ -33,8 +33,8 @@ pub(super) fn pack(rows: &[Row], n_clients: usize, told: &str) -> Packed {
     deltas(&mut columns, rows.iter().map(|row| row.at_us));
     deltas(&mut columns, rows.iter().map(|row| u64::from(row.number)));
     columns.extend(told.as_bytes());
-    // The columns are nearly random: more effort saves a hundredth and takes ten times as long. Words
-    // are worth it.
+    // The numeric columns are nearly random: a higher level saves 1 % and takes ten times as long.
+    // It pays off only when the descriptions are a large share.
     let effort = Compression::new(if rows.len() > 4 * super::TOLD_MAX { 1 } else { 6 });
     let mut packer = ZlibEncoder::new(Vec::with_capacity(columns.len() / 3), effort);
     packer.write_all(&columns).expect("memory takes everything");
@@ -42,9 +42,10 @@ pub(super) fn pack(rows: &[Row], n_clients: usize, told: &str) -> Packed {
     Packed { text: STANDARD.encode(packed), bytes: columns.len() }
 }
 
-/// A time as one byte, in steps of 7.5 %: `10 µs · 10^(byte / 32)`, up to a quarter of an hour.
+/// Encodes a latency as one byte, in steps of 7.5 %: `10 µs · 10^(byte / 32)`, up to about 15
+/// minutes.
 fn latency(took_us: u64) -> u8 {
-    // Most times are short, and a logarithm for each of a million is slow.
+    // Use a table for short latencies, since a million logarithms are slow.
     const SHORT: usize = 1 << 14;
     static STEPS: std::sync::LazyLock<Vec<u8>> =
         std::sync::LazyLock::new(|| (0..SHORT as u64).map(logarithm).collect());
@@ -55,11 +56,11 @@ fn latency(took_us: u64) -> u8 {
 }
 
 fn logarithm(took_us: u64) -> u8 {
-    // Between 0 and 255 by the clamp.
+    // The clamp makes the cast to `u8` lossless.
     ((took_us.max(10) as f64 / 10.0).log10() * 32.0).round().clamp(0.0, 255.0) as u8
 }
 
-/// What it did, how it ended, and whether it stands for others.
+/// Packs a row's function, outcome and sampling class (routine or notable) into one byte.
 fn kind(row: &Row) -> u8 {
     let outcome = match row.outcome {
         Outcome::Ok => 0,
@@ -69,8 +70,8 @@ fn kind(row: &Row) -> u8 {
     row.function * 6 + outcome * 2 + u8::from(row.is_usual)
 }
 
-/// All rows of the first client, then all of the second: most clients stay at their nodes for long,
-/// and then the column of nodes takes no room.
+/// Orders the rows by client (a counting sort). Clients rarely change nodes, so the node column
+/// then compresses to almost nothing.
 fn by_client(rows: &[Row], n_clients: usize) -> Vec<&Row> {
     let mut counts = vec![0_usize; n_clients + 1];
     rows.iter().for_each(|row| counts[usize::from(row.client) + 1] += 1);
@@ -87,7 +88,7 @@ fn by_client(rows: &[Row], n_clients: usize) -> Vec<&Row> {
     ordered
 }
 
-/// Differences in groups of seven bits, the lowest first; all but the last have the eighth bit.
+/// Appends the differences between successive values as LEB128 varints.
 fn deltas(out: &mut Vec<u8>, values: impl Iterator<Item = u64>) {
     let mut before = 0;
     for value in values {

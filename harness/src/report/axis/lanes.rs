@@ -1,4 +1,4 @@
-//! What stands in each lane beside the operations: faults, leaders, clocks, logs and broken rules.
+//! Lays out the lanes of the time-axis chart: faults, leaders, clock offsets, logs and violations.
 
 use serde_json::Value;
 use squall_checker::judge::timeline::Injection;
@@ -9,16 +9,16 @@ use super::{Axis, Bar, Draws, Sources, shown};
 use crate::report::numbers_text::target;
 use crate::report::tokens::fault_token;
 
-/// Kinds of faults that get a row.
+/// Maximum number of fault kinds that get a row.
 const KINDS_MAX: usize = 20;
-/// All clients together, and each of a few.
+/// Maximum height of the clients lane, and the preferred height of one client's row.
 const CLIENTS_PX: (u32, u32) = (240, 4);
-/// One decade apart, from the top.
+/// Labels of the logarithmic latency scale, from top to bottom.
 const LATENCIES: [&str; 6] = ["10 s", "1 s", "100 ms", "10 ms", "1 ms", "0.1 ms"];
-/// A clock that is off by so much, in milliseconds, reaches the edge of its lane.
+/// Clock offset that reaches the edge of the lane.
 const OFFSET_MS_MAX: f64 = 100_000.0;
 
-/// A time for which a node led, in nanoseconds of the history.
+/// A period during which a node was leader, in nanoseconds on the history's time axis.
 struct Reign {
     node: usize,
     term: u64,
@@ -26,7 +26,7 @@ struct Reign {
     to_ns: u64,
 }
 
-/// Lays out all lanes. Those about nodes are there only if there are nodes.
+/// Adds all lanes to `axis`. Per-node lanes are added only if there are nodes.
 pub(super) fn fill(axis: &mut Axis, sources: &Sources<'_>, logs: &Logs) {
     let nodes = axis.rows.nodes.clone();
     let n_nodes = u32::try_from(nodes.len()).unwrap_or(u32::MAX);
@@ -58,7 +58,7 @@ pub(super) fn fill(axis: &mut Axis, sources: &Sources<'_>, logs: &Logs) {
     }
 }
 
-/// A name for each row of a lane.
+/// Labels the rows of the lane that starts at `top`. Each row is `height` pixels high.
 fn rows(axis: &mut Axis, top: u32, height: u32, names: &[String]) {
     for (name, y) in names.iter().zip((top + height / 2..).step_by(height as usize)) {
         axis.label(y, name, "ink-2");
@@ -97,14 +97,14 @@ fn of(injection: &Injection) -> String {
     target(&injection.kind, injection.asked.as_ref(), injection.resolved.as_ref())
 }
 
-/// From when to when a fault was in force, on the axis.
+/// Returns the start and end of a fault on the axis, or `None` if it was never applied.
 fn in_force(axis: &Axis, injection: &Injection) -> Option<(u64, u64)> {
     let from_ns = injection.applied_ns.filter(|_| injection.skipped.is_none())?;
     let to_ns = injection.heal_asked_ns.or(injection.healed_ns);
     Some((axis.us(from_ns), to_ns.map_or(axis.length, |to_ns| axis.us(to_ns))))
 }
 
-/// Who led, and which nodes were down.
+/// Adds the lane that shows which node was leader and which nodes were down.
 fn leaders(axis: &mut Axis, sources: &Sources<'_>, logs: &Logs, nodes: &[String]) {
     let reigns = reigns(sources, logs, nodes);
     let exits = &sources.timeline.exits;
@@ -118,7 +118,8 @@ fn leaders(axis: &mut Axis, sources: &Sources<'_>, logs: &Logs, nodes: &[String]
     let y_of = |node: usize| top + 18 * node as u32 + 1;
     for exit in exits {
         let Some(node) = nodes.iter().position(|node| *node == exit.node) else { continue };
-        // Until the fault that ended it was healed, or else until it was seen to be ready.
+        // After an expected exit, the node is down until the fault is healed; otherwise until it is
+        // ready again.
         let healed = sources.timeline.injected().filter_map(|fault| {
             let ends_nodes = fault_token(&fault.kind) == "kill" && of(fault).contains(&exit.node);
             let was_then = fault.began_ns()? <= exit.time_ns && ends_nodes;
@@ -144,7 +145,7 @@ fn leaders(axis: &mut Axis, sources: &Sources<'_>, logs: &Logs, nodes: &[String]
         });
     }
     for Reign { node, term, from_ns, to_ns } in reigns {
-        // Who is killed while it leads does not say that it ended.
+        // A leader that is killed cannot log that it stepped down, so the bar ends at the exit.
         let killed = exits.iter().filter(|exit| exit.node == nodes[node]);
         let killed_ns = killed.map(|exit| exit.time_ns).find(|time_ns| *time_ns > from_ns);
         let (from, to) = (axis.us(from_ns), axis.us(killed_ns.unwrap_or(u64::MAX).min(to_ns)));
@@ -154,7 +155,7 @@ fn leaders(axis: &mut Axis, sources: &Sources<'_>, logs: &Logs, nodes: &[String]
     }
 }
 
-/// By the nodes' traces, or else by their logs.
+/// Returns the leadership periods from the nodes' Raft traces or, without traces, from their logs.
 fn reigns(sources: &Sources<'_>, logs: &Logs, nodes: &[String]) -> Vec<Reign> {
     let origin_ns = sources.history.header.as_ref().map_or(0, |header| header.clock.origin_ns);
     if let Some(raft) = sources.traces.and_then(|traces| traces.raft()) {
@@ -178,7 +179,7 @@ fn reigns(sources: &Sources<'_>, logs: &Logs, nodes: &[String]) -> Vec<Reign> {
     elected.map(of_log).collect()
 }
 
-/// How far clocks were moved: up is ahead, on a scale that shows both milliseconds and minutes.
+/// Adds the clock offset lane. Its logarithmic scale shows both milliseconds and minutes.
 fn clocks(axis: &mut Axis, sources: &Sources<'_>) {
     let moved = || sources.timeline.injections.iter().filter(|fault| fault.kind == "clock");
     if moved().all(|fault| fault.applied_ns.is_none()) {
@@ -200,7 +201,7 @@ fn clocks(axis: &mut Axis, sources: &Sources<'_>) {
         let part = (1.0 + offset_ms.abs()).ln() / (1.0 + OFFSET_MS_MAX).ln();
         let height = (part.min(1.0) * f64::from(HALF_PX)).max(3.0) as u32;
         let y = if offset_ms > 0.0 { zero - height } else { zero };
-        // Behind the shape, which the word says better.
+        // Drop the target's first word, the clock fault's shape: the description is more precise.
         let target = of(injection);
         let nodes = target.split_once(' ').map_or(target.as_str(), |(_, nodes)| nodes);
         let label = format!("{} {word}", shown(nodes));
@@ -209,7 +210,8 @@ fn clocks(axis: &mut Axis, sources: &Sources<'_>) {
     }
 }
 
-/// The farthest that a clock of this shape is off after so long, in milliseconds, and in words.
+/// Returns the largest offset in milliseconds that a clock fault reaches within `lasted_us`, and a
+/// description of the fault.
 fn offset(shape: &Value, lasted_us: u64) -> Option<(f64, String)> {
     let lasted_ms = lasted_us as f64 / 1_000.0;
     if shape.as_str() == Some("freeze") {
@@ -223,7 +225,7 @@ fn offset(shape: &Value, lasted_us: u64) -> Option<(f64, String)> {
     strobe.or_else(|| number("/jump/offset_ms").map(|ms| (ms, format!("{ms:+} ms"))))
 }
 
-/// What nodes printed, and the rules that are broken.
+/// Adds the lane with the nodes' log lines and the rule violations.
 fn said(axis: &mut Axis, sources: &Sources<'_>, logs: &Logs, nodes: &[String]) {
     if logs.lines.is_empty() && sources.broken.is_empty() {
         return;
@@ -252,7 +254,7 @@ fn said(axis: &mut Axis, sources: &Sources<'_>, logs: &Logs, nodes: &[String]) {
     }
     for broken in sources.broken {
         let at = axis.us(broken.from_ns);
-        // What clients saw is named by its flag above the lanes.
+        // A violation that clients observed is already labelled by its flag above the lanes.
         let name = if broken.place.is_none() { broken.label.as_str() } else { "" };
         let (label, tip) = (shown(name), String::new());
         let y = top + height + 2;

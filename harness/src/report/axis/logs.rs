@@ -1,5 +1,5 @@
-//! What the nodes printed, line by line with the time at which Squall read it, and which node led
-//! by its own words.
+//! Reads the nodes' logs for the time-axis chart. Each line carries the time at which Squall read
+//! it. Raft role changes are extracted from the lines.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
@@ -8,16 +8,16 @@ use squall_checker::sorting::LightSort as _;
 
 use crate::results::RunFolder;
 
-/// Bytes of a node's log that are looked at.
+/// Maximum number of bytes read from one node's log.
 const BYTES_MAX: u64 = 4 << 20;
 
-/// Lines of all nodes that are kept, the gravest first: with more, they would be half of the page.
+/// Maximum number of lines kept across all nodes, most severe first. More would bloat the page.
 const LINES_MAX: usize = 250;
 
-/// Longest line, in characters.
+/// Maximum length of a line, in characters.
 const CHARS_MAX: usize = 160;
 
-/// How grave a line is, as its own words say.
+/// Severity of a log line, guessed from its text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Level {
     Info,
@@ -25,17 +25,17 @@ pub(super) enum Level {
     Error,
 }
 
-/// One line.
+/// A timestamped line of a node's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Said {
-    /// The node's place.
+    /// Index of the node.
     pub(super) node: usize,
     pub(super) time_ns: u64,
     pub(super) level: Level,
     pub(super) text: String,
 }
 
-/// A change of role that a log tells, in the words of etcd's Raft library.
+/// A Raft role change, parsed from a log message of etcd's Raft library.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Role {
     pub(super) node: usize,
@@ -44,7 +44,7 @@ pub(super) struct Role {
     pub(super) leads: bool,
 }
 
-/// What all nodes said.
+/// The log lines and role changes of all nodes.
 #[derive(Debug, Default)]
 pub(super) struct Logs {
     pub(super) lines: Vec<Said>,
@@ -52,7 +52,7 @@ pub(super) struct Logs {
 }
 
 impl Logs {
-    /// Reads the logs of these nodes. One that is missing has said nothing.
+    /// Reads the logs of `nodes`. A missing log counts as empty.
     pub(super) fn read(folder: &RunFolder, nodes: &[String]) -> Logs {
         let mut logs = Logs::default();
         for (node, name) in nodes.iter().enumerate() {
@@ -66,7 +66,7 @@ impl Logs {
     }
 
     fn take(&mut self, node: usize, log: impl BufRead) {
-        // A line that is not UTF-8 is still a line.
+        // Split on bytes so that lines with invalid UTF-8 are kept.
         for line in log.split(b'\n').map_while(Result::ok) {
             let line = String::from_utf8_lossy(&line);
             let Some((time_ns, text)) = stamped(&line) else { continue };
@@ -77,7 +77,7 @@ impl Logs {
     }
 }
 
-/// `   0.439759 text`: the time in nanoseconds, and the text.
+/// Splits a line such as `0.439759 text` into its time in nanoseconds and its text.
 fn stamped(line: &str) -> Option<(u64, &str)> {
     let (seconds, text) = line.trim_start().split_once(' ')?;
     let (whole, fraction) = seconds.split_once('.')?;
@@ -96,6 +96,7 @@ fn level(line: &str) -> Level {
     }
 }
 
+/// Parses "… became ROLE at term N". Returns whether the role is leader, and the term.
 fn role(text: &str) -> Option<(bool, u64)> {
     let (role, rest) = text.split_once(" became ")?.1.split_once(" at term ")?;
     let digits: String = rest.chars().take_while(char::is_ascii_digit).collect();

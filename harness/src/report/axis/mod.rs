@@ -1,9 +1,8 @@
-//! The time axis of a run: eight lanes under one scale.
+//! Lays out the timeline of a run: eight lanes under one time scale.
 //!
-//! What stands in which lane at which height is decided here, once. The script (assets/axis.js)
-//! draws the stretch of time that a person chooses; [`still`] draws all of it, for paper and for
-//! browsers without scripts. [`lanes`] fills the lanes; [`rows`] and [`columns`] are the
-//! operations.
+//! The layout is computed once, here. The script (assets/axis.js) draws the time range that the
+//! user selects; [`still`] draws the whole run, for printing and for browsers without scripts.
+//! [`lanes`] fills the lanes, and [`rows`] and [`columns`] encode the operations.
 
 mod columns;
 mod lanes;
@@ -25,48 +24,48 @@ use self::rows::Rows;
 use crate::codec;
 use crate::results::RunFolder;
 
-/// The strip with the whole run, the ruler and the flags stand above the lanes.
+/// Height of the area above the lanes, which holds the overview strip, the ruler and the flags.
 const TOP_PX: u32 = 84;
-/// The name of a lane.
+/// Height of a lane's title.
 const HEAD_PX: u32 = 19;
-/// Between two lanes.
+/// Vertical gap between two lanes.
 const GAP_PX: u32 = 5;
-/// Parts of the run that are counted for the strip and the still picture.
+/// Number of time buckets for the overview strip and the static picture.
 const PARTS: usize = 240;
-/// Around a violation or the edge of a fault, nothing is left out.
+/// No operations are omitted within this time of a violation or of a fault's start or end.
 const TELLING_NS: u64 = 2_000_000_000;
-/// So many operations are told in words: all of a usual run. Of more, the words would take more room
-/// than all else.
+/// Maximum number of operations with a text description, enough for a typical run. More would
+/// dominate the page's size.
 const TOLD_MAX: usize = 16_000;
-/// Longest words about an operation, in characters.
+/// Maximum length of an operation's description.
 const TOLD_CHARS_MAX: usize = 60;
-/// Longest text of a bar or its tip, in characters.
+/// Maximum length of a bar's label or tooltip.
 const CHARS_MAX: usize = 200;
 
-/// Something that is wrong, on the axis.
+/// A violation to be marked on the timeline.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Broken {
-    /// From the first event that contradicts to the last, in nanoseconds.
+    /// Time of the first contradicting event; `to_ns` is that of the last.
     pub(super) from_ns: u64,
     pub(super) to_ns: u64,
-    /// In a few words.
+    /// Short description of the violation.
     pub(super) label: String,
-    /// The operation without a place, in [`History::operations`].
+    /// Index in [`History::operations`] of the operation that cannot be linearised, if any.
     pub(super) place: Option<usize>,
 }
 
-/// What the axis is drawn from.
+/// The inputs from which the timeline is drawn.
 pub(super) struct Sources<'a> {
     pub(super) history: &'a History,
     pub(super) timeline: &'a Timeline,
     pub(super) traces: Option<&'a NodeTraces>,
     pub(super) folder: Option<&'a RunFolder>,
     pub(super) broken: &'a [Broken],
-    /// How a command names the run.
+    /// The argument that identifies the run in suggested commands.
     pub(super) named: &'a str,
 }
 
-/// How the operations themselves are drawn in a lane.
+/// The kind of chart in which a lane shows the operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 enum Draws {
@@ -79,23 +78,23 @@ enum Draws {
 #[derive(Debug, Serialize)]
 struct Lane {
     name: &'static str,
-    /// Of its content, below its name.
+    /// Top of the lane's content, below its title, in pixels.
     top: u32,
     height: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     draws: Option<Draws>,
 }
 
-/// Text in the gutter.
+/// A text label in the timeline's gutter.
 #[derive(Debug, Serialize)]
 struct Label {
-    /// Its middle.
+    /// Vertical centre of the label, in pixels.
     y: u32,
     text: String,
     color: &'static str,
 }
 
-/// Something that lasts, or a moment if both ends are one.
+/// A time span drawn in a lane, or an instant if `from` equals `to`.
 #[derive(Debug, Serialize)]
 struct Bar {
     from: u64,
@@ -103,10 +102,10 @@ struct Bar {
     y: u32,
     height: u32,
     color: &'static str,
-    /// Within it, or beside a moment.
+    /// Text shown inside the bar, or next to an instant.
     #[serde(skip_serializing_if = "String::is_empty")]
     label: String,
-    /// What a pointer on it shows.
+    /// Tooltip text.
     #[serde(skip_serializing_if = "String::is_empty")]
     tip: String,
 }
@@ -116,15 +115,15 @@ struct Flag {
     from: u64,
     to: u64,
     label: String,
-    /// The number of the operation without a place.
+    /// Number of the operation that cannot be linearised.
     #[serde(skip_serializing_if = "Option::is_none")]
     operation: Option<u32>,
 }
 
-/// All times are in microseconds from the left end, all places in pixels from the top.
+/// Layout of a run's timeline. Times are in µs from the left end, positions in pixels from the top.
 #[derive(Debug, Serialize)]
 pub(super) struct Axis {
-    /// The moment of the history at the left end, in microseconds.
+    /// History time at the left end, in microseconds.
     origin: u64,
     length: u64,
     height: u32,
@@ -132,15 +131,15 @@ pub(super) struct Axis {
     labels: Vec<Label>,
     bars: Vec<Bar>,
     flags: Vec<Flag>,
-    /// When faults were in force, by their begin.
+    /// Intervals in which faults were active, ordered by start.
     faults: Vec<(u64, u64)>,
-    /// Operations that ended well, failed and are unknown, in each part of the run.
+    /// Numbers of ok, failed and indeterminate operations in each time bucket.
     counts: Vec<[u64; 3]>,
-    /// How a command names the run.
+    /// The argument that identifies the run in suggested commands.
     run: String,
-    /// Operations that are drawn one by one.
+    /// Number of operations that are drawn individually.
     drawn: usize,
-    /// Length of their columns.
+    /// Uncompressed size of the operation columns.
     bytes: usize,
     weights: [u32; 2],
     functions: Vec<String>,
@@ -148,13 +147,13 @@ pub(super) struct Axis {
     n_nodes: usize,
     #[serde(skip)]
     rows: Rows,
-    /// A line about each row: where, on what, and what it did; empty for those that are not told.
+    /// One description line per row (node, key and effect); empty for rows without a description.
     #[serde(skip)]
     told: String,
 }
 
 impl Axis {
-    /// The axis of a history; `None` if it has no operation.
+    /// Lays out the timeline of a history, or returns `None` if it has no operations.
     pub(super) fn of(sources: &Sources<'_>) -> Option<Axis> {
         let (history, timeline) = (sources.history, sources.timeline);
         let last = |operation: &squall_checker::history::operation::Operation| {
@@ -163,7 +162,7 @@ impl Axis {
         let began_ns = history.operations.iter().map(|operation| operation.invoked_ns).min()?;
         let ended_ns = history.operations.iter().map(last).max()?;
         let header = history.header.as_ref().filter(|header| header.is_of_run());
-        // Nodes log from the begin of a run, before clients come.
+        // Nodes log from the start of the run, before the first operation.
         let origin_ns = if header.is_some() { 0 } else { began_ns };
         let end_ns = timeline.end.as_ref().map_or(ended_ns, |end| end.time_ns.max(ended_ns));
         let nodes: Vec<String> = header
@@ -223,34 +222,34 @@ impl Axis {
         }
     }
 
-    /// The operations as text, and the axis as JSON, which has to follow it.
+    /// Returns the encoded operations and the axis as JSON, which must follow them in the page.
     pub(super) fn data(&mut self) -> (String, String) {
         let packed = pack(&self.rows.rows, self.rows.clients.len(), &self.told);
         self.bytes = packed.bytes;
         (packed.text, codec::json(self))
     }
 
-    /// The whole run as a picture that needs no script.
+    /// Renders the whole run as a picture that needs no script.
     pub(super) fn still(&self) -> Markup {
         still::drawing(self).markup()
     }
 
-    /// Whether something is broken.
+    /// Returns true if any violation is marked.
     pub(super) fn has_flags(&self) -> bool {
         !self.flags.is_empty()
     }
 
-    /// Whether a fault was active.
+    /// Returns true if any fault was active.
     pub(super) fn has_faults(&self) -> bool {
         !self.faults.is_empty()
     }
 
-    /// How many operations there are.
+    /// Returns the total number of operations.
     pub(super) fn n_counted(&self) -> u64 {
         self.counts.iter().flatten().sum()
     }
 
-    /// How many of all operations are drawn one by one.
+    /// Returns the number of operations that are drawn individually.
     pub(super) fn n_drawn(&self) -> usize {
         self.drawn
     }
@@ -263,7 +262,7 @@ impl Axis {
         (at_us as usize * PARTS / self.length as usize).min(PARTS - 1)
     }
 
-    /// Begins a lane, and returns the top of its content.
+    /// Appends a lane and returns the top of its content, in pixels.
     fn lane(&mut self, name: &'static str, height: u32, draws: Option<Draws>) -> u32 {
         let top = self.height + HEAD_PX;
         self.lanes.push(Lane { name, top, height, draws });
@@ -271,7 +270,7 @@ impl Axis {
         top
     }
 
-    /// A thin line from end to end.
+    /// Adds a thin horizontal line across the whole axis.
     fn line(&mut self, y: u32, color: &'static str) {
         let (label, tip) = (String::new(), String::new());
         self.bars.push(Bar { from: 0, to: self.length, y, height: 1, color, label, tip });
@@ -282,7 +281,7 @@ impl Axis {
     }
 }
 
-/// What is told one by one, however many operations there are.
+/// Returns the time ranges around violations and fault boundaries in which no operation is omitted.
 fn telling(sources: &Sources<'_>) -> Vec<(u64, u64)> {
     let around = |from_ns: u64, to_ns: u64| {
         (from_ns.saturating_sub(TELLING_NS), to_ns.saturating_add(TELLING_NS))
@@ -294,7 +293,7 @@ fn telling(sources: &Sources<'_>) -> Vec<(u64, u64)> {
     edges.map(|edge_ns| around(edge_ns, edge_ns)).chain(broken).collect()
 }
 
-/// Foreign text as a person may read it.
+/// Escapes and truncates untrusted text for display.
 fn shown(text: &str) -> String {
     visible(text, CHARS_MAX)
 }

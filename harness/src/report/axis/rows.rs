@@ -1,7 +1,8 @@
-//! The operations as the axis draws them: when, how long, by whom, at which node, how it ended.
+//! Converts operations into the rows that the time-axis chart draws: invocation time, duration,
+//! client, node and outcome.
 //!
-//! Up to two million are drawn one by one. Above that the page would be too large, and a sample
-//! stands for all: every rare operation, and of the usual ones each n-th, which counts for n.
+//! Up to two million operations are drawn individually. Larger histories are sampled to limit the
+//! page size: rare operations are preferred, and every n-th common operation is kept with weight n.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -14,44 +15,44 @@ use squall_checker::sorting::LightSort as _;
 use super::{TOLD_CHARS_MAX, TOLD_MAX};
 use crate::report::witness::told;
 
-/// Most operations that a page has.
+/// Maximum number of operations drawn on a page.
 const DRAWN_MAX: usize = 2_000_000;
 
-/// One operation.
+/// An operation in the compact form that the chart draws.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Row {
-    /// Its number: `squall show RUN --op N`.
+    /// The operation's number, as in `squall show RUN --op N`.
     pub(super) number: u32,
-    /// Its place in [`History::operations`].
+    /// Index in [`History::operations`].
     pub(super) place: u32,
-    /// When it was invoked, in microseconds from the left end.
+    /// Invocation time, relative to the left end of the axis.
     pub(super) at_us: u64,
-    /// Until it returned; if it never did, until its client went on.
+    /// Time until completion or, if the outcome is unknown, until the client's next invocation.
     pub(super) took_us: u64,
-    /// Places in [`Rows::clients`], [`Rows::nodes`] and [`Rows::functions`].
+    /// Index in [`OperationRows::clients`]. `node` and `function` index their lists likewise.
     pub(super) client: u16,
     pub(super) node: u8,
     pub(super) function: u8,
     pub(super) outcome: Outcome,
-    /// Whether it may be left out where there are too many.
+    /// Whether sampling may drop the operation in favour of rare ones.
     pub(super) is_usual: bool,
 }
 
-/// All that are drawn, by the time of their invocation.
+/// The operations to draw, in order of invocation.
 #[derive(Debug, Default)]
 pub(super) struct Rows {
     pub(super) rows: Vec<Row>,
     pub(super) clients: Vec<String>,
     pub(super) nodes: Vec<String>,
     pub(super) functions: Vec<String>,
-    /// For how many operations a rare one and a usual one stand.
+    /// Number of operations that a rare row and a common row each represent.
     pub(super) weights: [u32; 2],
 }
 
-/// Stretches of time of which nothing may be left out, in nanoseconds.
+/// Time ranges, in nanoseconds, whose operations count as rare during sampling.
 pub(super) type Stretches = [(u64, u64)];
 
-/// Places in [`History::operations`] by the time of invocation: the first is operation 1.
+/// Returns the indices of [`History::operations`] in order of invocation. The first is operation 1.
 pub(in crate::report) fn by_time(history: &History) -> Vec<u32> {
     let n_operations = u32::try_from(history.operations.len()).unwrap_or(u32::MAX);
     let mut places: Vec<u32> = (0..n_operations).collect();
@@ -60,7 +61,8 @@ pub(in crate::report) fn by_time(history: &History) -> Vec<u32> {
 }
 
 impl Rows {
-    /// Those of a history from this moment on, [`by_time`]; `nodes` come first, in this order.
+    /// Builds the rows in `order` (see [`invocation_order`]), with times relative to `origin_ns`.
+    /// The node list starts with `nodes`.
     pub(super) fn of(
         history: &History,
         order: &[u32],
@@ -98,7 +100,8 @@ impl Rows {
         rows
     }
 
-    /// What each operation did, a line each. Of too many, those nearest to these moments.
+    /// Returns one line of description per row. With too many rows, only those nearest to
+    /// `moments_us` are described, and the other lines are empty.
     pub(super) fn told(&self, history: &History, mut moments_us: Vec<u64>) -> String {
         moments_us.sort_unstable();
         let away_us = |row: &Row| {
@@ -122,7 +125,7 @@ impl Rows {
         self.rows.iter().map(line).collect::<Vec<_>>().join("\n")
     }
 
-    /// Gives clients their places by number; they came in the order of their first operations.
+    /// Reorders the clients by client number instead of by first operation.
     fn order_clients(&mut self, clients: &BTreeMap<u64, u16>) {
         let mut names: Vec<Option<String>> = self.clients.drain(..).map(Some).collect();
         let mut place_of = vec![0; names.len()];
@@ -137,7 +140,7 @@ impl Rows {
         }
     }
 
-    /// An operation without a reply lasts until its client goes on, or until the end.
+    /// Extends each indeterminate operation to its client's next invocation, or to the end.
     fn give_up(&mut self) {
         let end_us = self.rows.iter().map(|row| row.at_us + row.took_us).max().unwrap_or(0);
         let mut next_us = vec![end_us; self.clients.len()];
@@ -150,7 +153,8 @@ impl Rows {
         }
     }
 
-    /// What is slower than 99 of 100 in its second, or lies in a telling stretch, is not usual.
+    /// Marks as rare the operations that are in a protected range or above their second's p99
+    /// latency.
     fn keep_what_tells(&mut self, origin_ns: u64, telling: &Stretches) {
         let is_told = |at_us: u64| {
             let at_ns = origin_ns + at_us * 1_000;
@@ -166,7 +170,7 @@ impl Rows {
         }
     }
 
-    /// Leaves at most `most`: half of them for the rare ones, if there are so many.
+    /// Samples down to at most `max_rows` rows, of which rare operations get up to half.
     fn thin(&mut self, most: usize) {
         let n_usual = self.rows.iter().filter(|row| row.is_usual).count();
         let n_rare = self.rows.len() - n_usual;
@@ -183,13 +187,13 @@ impl Rows {
     }
 }
 
-/// Which name has which place.
+/// Assigns compact indices to client, node and function names.
 struct Names<'a> {
     history: &'a History,
-    /// A client goes on as process + seats after each unknown outcome.
+    /// Number of clients. After an unknown outcome, a client continues as `process + n_clients`.
     seats: Option<u64>,
     clients: BTreeMap<u64, u16>,
-    /// The last one: most histories have few names, in long runs.
+    /// Searched linearly, because most histories have few functions.
     functions: Vec<(Function, u8)>,
     nodes: Vec<Option<u8>>,
 }
@@ -210,7 +214,7 @@ impl<'a> Names<'a> {
         match self.clients.entry(client) {
             Entry::Occupied(known) => *known.get(),
             Entry::Vacant(new) => {
-                // Who comes after the last row shares it.
+                // Clients beyond the last index share that index.
                 let place = u16::try_from(clients.len()).unwrap_or(u16::MAX);
                 if clients.len() <= usize::from(u16::MAX) {
                     clients.push(self.history.process_name(client).into_owned());
@@ -232,19 +236,19 @@ impl<'a> Names<'a> {
         if let Some((_, place)) = self.functions.iter().find(|(f, _)| *f == operation.f) {
             return *place;
         }
-        // Six times the function has to fit a byte.
+        // Six times the function's index must fit in a byte.
         let place = place_of(self.history.function(operation), functions, 41);
         self.functions.push((operation.f, place));
         place
     }
 }
 
-/// How many seats the clients of a run of ours have.
+/// Returns the number of clients from the header of a Squall run, if it is recorded.
 pub(in crate::report) fn seats(history: &History) -> Option<u64> {
     history.header.as_ref()?.extra.get("seats")?.as_u64().filter(|seats| *seats > 0)
 }
 
-/// Where a name stands; those past the last place share it.
+/// Returns the index of `name`, adding it if it is new. Names beyond `last_index` share that index.
 fn place_of(name: &str, names: &mut Vec<String>, last: usize) -> u8 {
     let place = names.iter().position(|other| other == name).unwrap_or_else(|| {
         if names.len() <= last {

@@ -1,5 +1,5 @@
-//! The whole run as a still picture: the same lanes at the same heights, for paper and for browsers
-//! without scripts. The operations stand in it as counts of each part of the run.
+//! Renders the time-axis chart as static SVG, for printing and for browsers without JavaScript. It
+//! has the same lanes as the interactive chart, but aggregates operations into time buckets.
 
 use std::fmt::Write;
 
@@ -12,14 +12,14 @@ use crate::report::svg::{Drawing, SMALL_PX, n, path, rect, text};
 use crate::report::witness::words::columns;
 use crate::report::words::shortened;
 
-/// Where time begins and ends.
+/// X coordinates of the start and end of the time axis.
 const SPAN_PX: (f64, f64) = (104.0, 1_186.0);
-/// The lanes begin further down where a person may choose a part of the time.
+/// Height of the interactive chart's range selector, which the static chart omits.
 const ABOVE_PX: f64 = 50.0;
 
-/// The picture.
+/// Draws the whole run as a static chart.
 pub(super) fn drawing(axis: &Axis) -> Drawing {
-    // The clients need the script: there are too many operations for a still picture.
+    // Omit the clients lane: it has too many operations to draw without the script.
     let clients = axis.lanes.iter().find(|lane| lane.draws == Some(Draws::Clients));
     let bottom = f64::from(clients.map_or(axis.height, |lane| lane.top - HEAD_PX));
     let height = bottom - ABOVE_PX;
@@ -42,7 +42,7 @@ pub(super) fn drawing(axis: &Axis) -> Drawing {
     Drawing { width: 1_200.0, height, name: "the whole run on one time axis".into(), marks }
 }
 
-/// Where something is wrong: shades that lie over each other would hide all else.
+/// Returns the x ranges to shade for violations, merged so that overlaps do not hide the chart.
 fn shades(axis: &Axis) -> Vec<(f64, f64)> {
     let mut flags: Vec<(u64, u64)> = axis.flags.iter().map(|flag| (flag.from, flag.to)).collect();
     flags.light_sort();
@@ -75,7 +75,7 @@ fn ruler(axis: &Axis, height: f64) -> Markup {
     }
 }
 
-/// The least step of 1, 2 or 5 units that leaves at most ten.
+/// Returns the smallest step of 1, 2 or 5 times a power of ten that gives at most ten intervals.
 fn step(length_us: u64) -> u64 {
     let powers = (0..19).map(|power| 10_u64.pow(power));
     let mut steps = powers.flat_map(|power| [1, 2, 5].map(|factor| power.saturating_mul(factor)));
@@ -93,7 +93,7 @@ fn lane(axis: &Axis, lane: &Lane) -> Markup {
     html! { (text(SPAN_PX.0, top - 5.0, "start", "strong", lane.name)) (counted) }
 }
 
-/// Left, width and place of each part of the run.
+/// Returns the left edge, width and index of each time bucket.
 fn parts() -> impl Iterator<Item = (f64, f64, usize)> {
     let width = (SPAN_PX.1 - SPAN_PX.0) / PARTS as f64;
     (0..PARTS).map(move |part| (SPAN_PX.0 + width * part as f64, width, part))
@@ -108,7 +108,7 @@ fn throughput(axis: &Axis, lane: &Lane) -> Markup {
         for (count, stack) in axis.counts[part].iter().zip(&mut stacks) {
             let height = f64::from(lane.height) * *count as f64 / most as f64;
             if *count > 0 {
-                // What is rare is never under a pixel.
+                // Keep small counts at least one pixel high.
                 let height = height.max(1.2);
                 y -= height;
                 // Writing to a string cannot fail.
@@ -128,7 +128,7 @@ fn throughput(axis: &Axis, lane: &Lane) -> Markup {
     html! { @for (stack, class) in stacks.iter().zip(classes) { (path(stack, class)) } }
 }
 
-/// The median and what 99 of 100 stay below, of successes.
+/// Draws the median and p99 latency of the successful operations in each time bucket.
 fn latency(axis: &Axis, lane: &Lane) -> Markup {
     let mut took_us: Vec<Vec<u64>> = vec![Vec::new(); PARTS];
     for row in axis.rows.rows.iter().filter(|row| row.outcome == Outcome::Ok) {
@@ -157,7 +157,7 @@ fn latency(axis: &Axis, lane: &Lane) -> Markup {
     }
 }
 
-/// Where operations at a node failed or stayed unknown.
+/// Draws one row per node, highlighting time buckets with failed or indeterminate operations.
 fn availability(axis: &Axis, lane: &Lane) -> Markup {
     let mut counts = vec![[0_u32; 2]; PARTS * axis.n_nodes];
     for row in axis.rows.rows.iter().filter(|row| usize::from(row.node) < axis.n_nodes) {
@@ -172,7 +172,7 @@ fn availability(axis: &Axis, lane: &Lane) -> Markup {
             [_, not_ok] => Some(usize::from(not_ok > 0)),
         };
         let parts: Vec<_> = parts().collect();
-        // Neighbours that look alike are one bar: the page stays small.
+        // Merge adjacent buckets of the same colour to keep the page small.
         for alike in parts.chunk_by(|one, other| row_of(one.2) == row_of(other.2)) {
             let (left, width, part) = alike[0];
             let Some(row) = row_of(part) else { continue };

@@ -1,4 +1,4 @@
-//! Transactions one below the other, and arrows for who must come before whom.
+//! Draws an isolation violation as a column of transactions with arrows for their dependencies.
 
 use maud::html;
 use squall_checker::transactions::Violation;
@@ -6,18 +6,18 @@ use squall_checker::transactions::Violation;
 use crate::report::svg::{CHAR_PX, Drawing, SMALL_PX, n, path, rounded, text};
 use crate::report::witness::words::{columns, long};
 
-/// Height of a transaction, and from one to the next.
+/// Height of a transaction's box; `ROW_PX` is the distance between rows.
 const BOX_PX: f64 = 26.0;
 const ROW_PX: f64 = 44.0;
 
-/// Space left of the boxes, and above them.
+/// Margin to the left of the boxes; `TOP_PX` is the margin above them.
 const LEFT_PX: f64 = 12.0;
 const TOP_PX: f64 = 12.0;
 
-/// How far out an arrow swings for each row that it passes.
+/// Horizontal bulge of an arrow per row that it spans.
 const SWING_PX: f64 = 26.0;
 
-/// The picture; `name` says what it shows to who cannot see it.
+/// Draws the dependency diagram. `name` is its accessible name, for screen readers.
 pub(super) fn drawing(violation: &Violation, name: String) -> Drawing {
     let labels: Vec<String> = (1..)
         .zip(&violation.transactions)
@@ -46,7 +46,7 @@ pub(super) fn drawing(violation: &Violation, name: String) -> Drawing {
             n(y1)
         );
         let tip = format!("M{} {}l8 -4v8z", n(right), n(y1));
-        // The curve reaches three quarters of its swing.
+        // The Bézier curve extends three quarters of the way to its control points.
         let x = right + 0.75 * (swing - right) + 4.0;
         html! {
             (path(&line, "mark"))

@@ -1,4 +1,5 @@
-//! Isolation levels on a page: which hold, and the transactions that break one, as a picture.
+//! Reports on isolation levels: which levels a history satisfies, and a diagram of the transactions
+//! that violate one.
 
 mod draw;
 
@@ -11,28 +12,28 @@ use squall_checker::transactions::{Isolation, Level, Levels, Order, Violation};
 use super::page::{Exhibit, cells, sentence, table};
 use super::witness::words::long;
 
-/// What `verdict.json` says of the levels.
+/// The isolation section of `verdict.json`.
 #[derive(Debug, Serialize)]
 pub(super) struct Summary {
     #[serde(skip_serializing_if = "Option::is_none")]
     promised: Option<String>,
-    /// The short names of all levels that hold.
+    /// Short names of the levels that the history satisfies.
     holds: Vec<String>,
-    /// Those that do not.
+    /// Short names of the violated levels.
     broken: Vec<String>,
-    /// Those that could not be decided.
+    /// Short names of the levels that could not be decided.
     undecided: Vec<String>,
     violations: Vec<ViolationRow>,
 }
 
 #[derive(Debug, Serialize)]
 struct ViolationRow {
-    /// The weakest level that does not allow it.
+    /// The weakest level that forbids the anomaly.
     level: String,
     anomaly: &'static str,
     transactions: Vec<TransactionRow>,
     because: Vec<String>,
-    /// How often the same is wrong elsewhere.
+    /// Number of other occurrences of the same anomaly.
     others: usize,
 }
 
@@ -40,7 +41,7 @@ struct ViolationRow {
 struct TransactionRow {
     text: String,
     process: u64,
-    /// Where it begins and ends in the history, counted from 1; 0 for a missing end.
+    /// 1-based history lines of the invocation and the completion; 0 if there is no completion.
     lines: [u32; 2],
 }
 
@@ -59,7 +60,7 @@ impl Summary {
     }
 }
 
-/// The names under which programs look for a level: causal consistency has two.
+/// Returns the names of a level in `verdict.json`. Causal consistency has two.
 fn names(level: Level) -> impl Iterator<Item = String> {
     let is_causal = (level.isolation, level.order) == (Isolation::Causal, Order::Session);
     iter::once(level.to_string()).chain(is_causal.then(|| "session-causal".to_owned()))
@@ -82,7 +83,7 @@ impl ViolationRow {
     }
 }
 
-/// The decisive violation with all that is said about it.
+/// Builds the page section that explains the violation behind the verdict, if there is one.
 pub(super) fn exhibit(levels: &Levels) -> Option<Exhibit> {
     let violation = levels.decisive()?;
     let title = format!("{} is violated: {}", violation.level.title(), violation.anomaly);
@@ -99,7 +100,7 @@ pub(super) fn exhibit(levels: &Levels) -> Option<Exhibit> {
     })
 }
 
-/// The transactions of a violation, with the lines of the history.
+/// Renders the transactions of a violation, with their history line numbers.
 fn transactions(violation: &Violation) -> Markup {
     let rows = (1..).zip(&violation.transactions).map(|(number, shown)| {
         let [begin, end] = shown.transaction.lines;
@@ -111,7 +112,7 @@ fn transactions(violation: &Violation) -> Markup {
     table(["", "operations", "process", "history lines"], rows)
 }
 
-/// Every level with its answer.
+/// Renders a table that shows whether each isolation level holds, under each ordering constraint.
 pub(super) fn grid(levels: &Levels) -> Markup {
     let answer = |isolation: Isolation, order: Order| {
         let level = Level { isolation, order };

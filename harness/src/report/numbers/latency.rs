@@ -1,4 +1,4 @@
-//! How long operations took, per kind and phase.
+//! Computes latency percentiles per operation kind and phase, using HDR histograms.
 
 use std::collections::BTreeMap;
 
@@ -9,43 +9,42 @@ use squall_checker::history::operation::{Operation, Outcome};
 
 use super::Outcomes;
 
-/// Most rows of a kind and a phase that get a histogram of their own: a real run has ten or so, but
-/// names in a file can be many, and a histogram of absurd latencies takes 350 kB.
+/// Maximum number of (kind, phase) pairs with their own histogram. A real run has about ten, but a
+/// history file can contain many names, and a histogram of extreme latencies takes 350 kB.
 const ROWS_MAX: usize = 200;
 
-/// The name of all kinds and phases beyond [`ROWS_MAX`].
+/// Kind name of the row that collects all pairs beyond [`ROWS_MAX`].
 const OTHER: &str = "other";
 
-/// Operations of one kind that began in one phase. Latencies are of successful operations, in
-/// microseconds, exact to 0.1 %.
+/// Statistics for the operations of one kind invoked in one phase. Latencies cover only successful
+/// operations and are accurate to 0.1 %.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct LatencyRow {
-    /// The kind: `read`.
+    /// The operation kind, such as `read`.
     pub f: String,
     /// The phase; `all` in a history without phases.
     pub phase: String,
-    /// How they ended.
+    /// Number of operations with each outcome.
     pub outcomes: Outcomes,
-    /// Half of them took no longer.
+    /// Median latency.
     pub p50_us: u64,
-    /// 95 of 100 took no longer.
+    /// 95th percentile of the latency.
     pub p95_us: u64,
-    /// 99 of 100 took no longer.
+    /// 99th percentile of the latency.
     pub p99_us: u64,
-    /// 999 of 1 000 took no longer.
+    /// 99.9th percentile of the latency.
     pub p999_us: u64,
-    /// The slowest.
+    /// Maximum latency.
     pub max_us: u64,
 }
 
-/// One row per kind and phase that has operations: kinds by name, phases in the order in which they
-/// began.
+/// Returns one row per kind and phase that has operations, sorted by kind, then by phase start.
 ///
-/// `phases` are the moments at which phases begin, by time.
+/// `phases` holds the start time and name of each phase, in chronological order.
 pub(super) fn rows(history: &History, phases: &[(u64, String)]) -> Vec<LatencyRow> {
     let mut cells: BTreeMap<(&str, usize), Cell> = BTreeMap::new();
     for operation in &history.operations {
-        // 0: before the first phase.
+        // Phase 0 is the time before the first phase.
         let phase = phases.partition_point(|(began_ns, _)| *began_ns <= operation.invoked_ns);
         let place = (history.function(operation), phase);
         let place =
@@ -63,7 +62,7 @@ pub(super) fn rows(history: &History, phases: &[(u64, String)]) -> Vec<LatencyRo
 #[derive(Default)]
 struct Cell {
     outcomes: Outcomes,
-    /// Made with the first success, so that a kind that never succeeds costs nothing.
+    /// Allocated on the first success, so that a kind that never succeeds costs no memory.
     latency_us: Option<Histogram<u64>>,
 }
 

@@ -1,5 +1,5 @@
-//! When clients were served again: the first success after a moment, and the share of successes
-//! between two.
+//! Indexes operations to answer two availability queries: the time to the first success after a
+//! given time, and the success ratio within an interval.
 
 use std::collections::BTreeMap;
 
@@ -7,20 +7,19 @@ use serde::Serialize;
 use squall_checker::history::operation::{Operation, Outcome};
 use squall_checker::sorting::LightSort as _;
 
-/// Operations of some clients, ready to be asked about any moment in the time it takes to search a
-/// sorted list.
+/// Prefix sums and suffix minima over operations, for success queries by binary search.
 #[derive(Debug, Default)]
 struct Series {
-    /// When each operation was invoked, ascending.
+    /// Invocation times, in ascending order.
     invoked_ns: Vec<u64>,
-    /// Successes among the operations before this place; one more entry than operations.
+    /// Number of successes before each index; has one more entry than `invoked_ns`.
     ok_before: Vec<u64>,
-    /// The earliest return of a success at or after this place.
+    /// Earliest completion time of a successful operation at or after each index.
     first_return_from: Vec<u64>,
 }
 
 impl Series {
-    /// `operations` by invocation.
+    /// `operations` must be sorted by invocation time.
     fn of<'a>(operations: impl IntoIterator<Item = &'a Operation>) -> Series {
         let mut series = Series { ok_before: vec![0], ..Series::default() };
         let mut ok = 0;
@@ -60,29 +59,29 @@ impl Series {
     }
 }
 
-/// Successes among attempts.
+/// The number of successful operations out of those attempted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
 pub struct Share {
-    /// Successes.
+    /// Number of successful operations.
     pub ok: u64,
-    /// Attempts.
+    /// Number of operations invoked.
     pub attempted: u64,
 }
 
-/// How long after some moment an operation, itself begun after that moment, first succeeded.
-/// Ordered by how bad it is.
+/// Delay from a given time until an operation invoked after that time first succeeds. Variants are
+/// ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FirstSuccess {
-    /// Nobody tried.
+    /// No operation was invoked.
     NothingTried,
-    /// So many milliseconds, rounded up.
+    /// The delay in milliseconds, rounded up.
     AfterMs(u64),
-    /// Somebody tried, and nothing succeeded to the end of the history.
+    /// Operations were invoked, but none succeeded before the end of the history.
     Never,
 }
 
-/// All operations of a history, together and by client.
+/// Index of a history's successful operations, both overall and per client.
 #[derive(Debug)]
 pub(super) struct Successes {
     all: Series,
@@ -90,8 +89,7 @@ pub(super) struct Successes {
 }
 
 impl Successes {
-    /// `client_of` names the client behind a process, or none if its operations shall count only in
-    /// the whole.
+    /// `client_of` maps a process to its client, or to `None` if its operations count only overall.
     pub(super) fn of(
         operations: &[Operation],
         client_of: impl Fn(u64) -> Option<u64>,
@@ -111,18 +109,18 @@ impl Successes {
         Successes { all: Series::of(by_invocation), by_client }
     }
 
-    /// Operations invoked from `from_ns` on and before `to_ns`.
+    /// Returns the success ratio of the operations invoked in `from_ns..to_ns`.
     pub(super) fn share(&self, from_ns: u64, to_ns: u64) -> Share {
         self.all.share(from_ns, to_ns)
     }
 
-    /// Any client's first success.
+    /// Returns the delay from `time_ns` to any client's first success.
     pub(super) fn first(&self, time_ns: u64) -> FirstSuccess {
         self.all.first_success(time_ns)
     }
 
-    /// The first success of the client that waited longest; [`FirstSuccess::NothingTried`] where
-    /// clients cannot be told apart.
+    /// Returns the delay to the slowest client's first success, or [`FirstSuccess::NothingTried`]
+    /// if the history does not identify clients.
     pub(super) fn worst_client(&self, time_ns: u64) -> FirstSuccess {
         self.by_client
             .values()

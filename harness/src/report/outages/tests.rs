@@ -1,17 +1,17 @@
-//! Outages of small histories.
+//! Tests of outage detection on small histories.
 
 use serde_json::json;
 
 use super::*;
 
-/// One operation: its `f`, how it ended, and its two times in milliseconds. A failure is named by the
-/// kind of its error.
+/// An operation as `(f, outcome, invocation_ms, completion_ms)`. The outcome is `ok`, `info` or the
+/// error kind of a failure.
 type Row = (&'static str, &'static str, u64, u64);
 
 fn outages(rows: &[Row]) -> Outages {
     let mut lines = Vec::new();
     for (index, &(f, end, from_ms, to_ms)) in rows.iter().enumerate() {
-        // Whoever releases a lock is the first client, which acquired it.
+        // Process 0 acquires the lock, so it must also be the process that releases it.
         let process = if f == "release" { 0 } else { index };
         let value = if f == "cas" { json!([1, 2]) } else { json!(index) };
         let kind = if ["ok", "info"].contains(&end) { end } else { "fail" };

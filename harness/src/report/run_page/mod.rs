@@ -1,7 +1,7 @@
-//! `report.html`: what was wrong, when, and under which fault, for every verdict; one file that
-//! fetches nothing.
+//! Renders `report.html`, a self-contained page that shows what went wrong, when, and under which
+//! fault. It is written for every verdict.
 //!
-//! [`super::summary`] has the words, [`super::axis`] the time axis; here they get their order.
+//! This module arranges the text from [`super::summary`] and the chart from [`super::axis`].
 
 mod tables;
 #[cfg(test)]
@@ -24,16 +24,16 @@ use super::{Material, Report, account, known, losses, numbers_text, spacetime, t
 use crate::results::Page;
 use crate::systems::program::Program;
 
-/// The script of the time axis.
+/// JavaScript for the interactive time-axis chart.
 const SCRIPT: &str = include_str!("../assets/axis.js");
 
-/// SHA-256 of [`SCRIPT`], base64. A test compares; it also says the right one.
+/// Base64 SHA-256 of [`SCRIPT`]. A test checks it and prints the correct value on a mismatch.
 const SCRIPT_HASH: &str = "6I/ko2XJIQ5ZZ9L9qWZ6KCruC0hNNKjEeIWNmdEXyZs=";
 
 /// Most files that the page names as damaged by a power failure.
 const LOST_FILES_MAX: usize = 5;
 
-/// The page and its twin.
+/// Renders `report.html` and its JSON counterpart, `report.json`.
 pub(crate) fn page(report: &Report, of: &Material<'_>) -> Page {
     let timeline = Timeline::of(of.history);
     let summary = Summary::of(report, of, &timeline);
@@ -86,7 +86,7 @@ fn when_title(summary: &Summary<'_>) -> &'static str {
     if summary.broken.is_empty() { "Timeline" } else { "Timeline of the violation" }
 }
 
-/// The text of the link to a section. Section ids are released addresses and keep their names.
+/// Returns the link text for a section. Section ids appear in released URLs and cannot change.
 fn nav_label(id: &str) -> String {
     match id {
         "why" => "Evidence".to_owned(),
@@ -96,7 +96,7 @@ fn nav_label(id: &str) -> String {
     }
 }
 
-/// The sign and the token of a verdict: never the colour alone.
+/// Returns the symbol and CSS class of a verdict. Colour alone must never convey a verdict.
 pub(crate) fn sign(verdict: Verdict) -> (&'static str, &'static str) {
     match verdict {
         Verdict::Valid => ("✓", "good"),
@@ -107,13 +107,13 @@ pub(crate) fn sign(verdict: Verdict) -> (&'static str, &'static str) {
     }
 }
 
-/// The verdict as a small sign.
+/// Renders a verdict as a small badge.
 pub(crate) fn pill(verdict: Verdict) -> Markup {
     let (sign, token) = sign(verdict);
     html! { span class=(format!("pill {token}")) { (sign) " " (verdict.word()) } }
 }
 
-/// The verdict, the first sentence, what explains it, and six facts.
+/// Renders the page header: the verdict, a one-sentence summary, its context and six key facts.
 fn head(report: &Report, of: &Material<'_>, summary: &Summary<'_>) -> Markup {
     let (sign, token) = sign(summary.verdict);
     let word = summary.verdict.word().to_uppercase();
@@ -163,7 +163,7 @@ fn head(report: &Report, of: &Material<'_>, summary: &Summary<'_>) -> Markup {
     }
 }
 
-/// A report on a bug, as a link where it is known where it stands: `etcd-io/etcd#14370`.
+/// Renders a bug reference, as a link if it is a URL or a GitHub issue like `etcd-io/etcd#14370`.
 fn reference(named: &str) -> Markup {
     let issue = named.split_once('#').filter(|(project, number)| {
         let is_number = !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit());
@@ -220,7 +220,7 @@ fn facts(
     ]
 }
 
-/// The time axis: a still picture that the script replaces.
+/// Renders the timeline section: a static chart that the script replaces with an interactive one.
 fn when(axis: &Axis) -> Markup {
     let keys = [
         ("v", "✕ Violation", axis.has_flags()),
@@ -265,7 +265,7 @@ fn when(axis: &Axis) -> Markup {
     }
 }
 
-/// A moment as a link that moves the time axis there.
+/// Renders a link that zooms the timeline to an interval, with half a second of margin.
 fn at(from_ns: u64, to_ns: u64, text: &str) -> Markup {
     let seconds = |time_ns: u64| format!("{:.3}", time_ns as f64 / 1e9);
     let link = format!(
@@ -276,7 +276,7 @@ fn at(from_ns: u64, to_ns: u64, text: &str) -> Markup {
     html! { a href=(link) { (text) } }
 }
 
-/// The line about a fault's target, as on the terminal.
+/// Describes a fault's target with the same text as the terminal report.
 fn on(fault: &super::numbers::FaultRow) -> String {
     numbers_text::what(fault, &super::Limits::COMPACT)
 }

@@ -1,4 +1,5 @@
-//! The sections of the page that are tables: rules, faults, latencies, and everything else.
+//! Renders the report page's tables (rules, faults, latencies) and its configuration and files
+//! section.
 
 use std::fs;
 use std::path::Path;
@@ -17,9 +18,9 @@ use crate::report::words::{count, millis, percent, seconds, shortened};
 use crate::report::{Material, Report, debug_build};
 use crate::results::RunFolder;
 
-/// Lines of evidence under a rule, and faults and files that are listed.
+/// Maximum number of faults, and of files, that are listed.
 const ROWS_MAX: usize = 1_000;
-/// Longest file that is shown, in characters.
+/// Maximum number of characters shown of an embedded file.
 const FILE_CHARS_MAX: usize = 20_000;
 
 pub(super) fn rules(summary: &Summary<'_>) -> Markup {
@@ -127,7 +128,7 @@ pub(super) fn latency(summary: &Summary<'_>) -> Markup {
     }
 }
 
-/// Notes, what was run and how, and where to look further.
+/// Renders the last section: notes, the plan, node start commands, and links to logs and files.
 pub(super) fn everything(report: &Report, of: &Material<'_>, summary: &Summary<'_>) -> Markup {
     let header = of.history.header.as_ref();
     html! {
@@ -145,7 +146,7 @@ pub(super) fn everything(report: &Report, of: &Material<'_>, summary: &Summary<'
     }
 }
 
-/// Links to what the nodes have logged.
+/// Renders links to the node logs that exist.
 fn logs(folder: &RunFolder, nodes: &[String]) -> Markup {
     let has_log = |node: &&String| folder.node(node).log().is_file();
     let nodes: Vec<&String> = nodes.iter().filter(has_log).take(100).collect();
@@ -164,10 +165,10 @@ fn file(title: &str, path: &Path) -> Markup {
     html! { details { summary { (title) } pre { (shortened(&text, FILE_CHARS_MAX)) } } }
 }
 
-/// What is written after the page: with it, the same run would have two pages.
+/// Files written after the page. They are not listed, so that re-rendering gives the same page.
 const LATER: [&str; 3] = ["report.html", "report.json", "history.sqh"];
 
-/// What else stands in the run's folder.
+/// Renders the list of files in the run directory.
 fn files(folder: &Path) -> Markup {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());

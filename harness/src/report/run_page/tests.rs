@@ -1,4 +1,4 @@
-//! The page of every verdict, as a reader and a program see it.
+//! Tests of a run's HTML report and its JSON counterpart, for every verdict.
 
 use base64::Engine;
 use serde_json::{Value, json};
@@ -22,7 +22,7 @@ fn page(story: &Story) -> Page {
     page
 }
 
-/// Heading, and what the twin says.
+/// Returns the text of the page's heading and the parsed JSON report.
 fn told(story: &Story) -> (String, Value) {
     let Page { html, json } = page(story);
     let heading = html.split_once("<h1>").unwrap().1.split_once("</h1>").unwrap().0;
@@ -100,7 +100,7 @@ fn the_page_fetches_nothing_and_has_no_handler_in_its_markup() {
     let html = page(&story).html;
     let markup = html.replace(SCRIPT, "");
     for tag in markup.split('<').filter_map(|piece| piece.split_once('>')).map(|(tag, _)| tag) {
-        // Without the values of its attributes, which are text.
+        // Drops the attribute values, which may contain arbitrary text.
         let names: String = tag.split('"').step_by(2).collect();
         for forbidden in [" style=", " on", " src=", "img", "iframe", "object"] {
             assert!(!names.contains(forbidden), "{forbidden} in <{tag}>");

@@ -1,4 +1,5 @@
-//! The section that answers why: the proof of a violation, or what a verdict rests on.
+//! Renders the report section that justifies the verdict: a counterexample or the supporting
+//! evidence.
 
 use maud::{Markup, html};
 use squall_checker::verdict::Verdict;
@@ -10,7 +11,6 @@ use crate::report::witness::exhibit;
 use crate::report::witness::words::of_clients;
 use crate::report::{Material, Report};
 
-/// What the section is called.
 pub(super) fn title(verdict: Verdict) -> &'static str {
     match verdict {
         Verdict::Valid => "Why the run is valid",
@@ -21,10 +21,9 @@ pub(super) fn title(verdict: Verdict) -> &'static str {
     }
 }
 
-/// The whole section.
 pub(super) fn section(report: &Report, of: &Material<'_>, summary: &Summary<'_>) -> Markup {
     html! {
-        // Of a verdict that nobody can give, the reason comes first, whatever an object did.
+        // Unless the verdict is invalid, show its reasons even if some object has a violation.
         @match summary.violations.split_first() {
             Some((first, others)) if summary.verdict == Verdict::Invalid => {
                 (proof(of, first))
@@ -36,7 +35,7 @@ pub(super) fn section(report: &Report, of: &Material<'_>, summary: &Summary<'_>)
     }
 }
 
-/// The isolation levels, and what breaks the one that matters.
+/// Renders the isolation levels and the violation that decided the verdict, if any.
 fn transactions(report: &Report) -> Markup {
     let Some(levels) = &report.judgement.levels else { return html! {} };
     html! {
@@ -57,10 +56,10 @@ fn proof(of: &Material<'_>, violation: &Violation) -> Markup {
     }
 }
 
-/// Objects that are listed at once, with pictures; the others stand behind one more click, as text.
+/// Number of further violations shown with diagrams; the rest are collapsed and shown as text.
 const LISTED_MAX: usize = 5;
 
-/// The other objects that break the rule, each with its own proof.
+/// Renders the violations on further objects, each with its witness if it has one.
 fn others(of: &Material<'_>, others: &[Violation], more: usize) -> Markup {
     let (proved, named): (Vec<_>, Vec<_>) =
         others.iter().partition(|violation| violation.witness.is_some());
@@ -104,7 +103,7 @@ fn other(violation: &Violation, proof: Markup) -> Markup {
     }
 }
 
-/// What the decisive finding rests on.
+/// Renders the message and evidence of the finding that decided the verdict.
 fn reasons(report: &Report) -> Markup {
     let Some(finding) = report.judgement.decisive() else { return html! {} };
     html! {

@@ -1,4 +1,4 @@
-//! What each address shows.
+//! Routes the HTTP requests of `squall serve` to pages and files.
 
 use std::io;
 use std::net::SocketAddr;
@@ -22,12 +22,12 @@ use crate::report::runs_page::{Listing, Row, live};
 use crate::results::RunFolder;
 use crate::tasks;
 
-/// The address of the history of all nights. Its links lead from the folder of the runs.
+/// Path of the campaign trends page. Its links are relative to the results directory.
 const NIGHTS: &str = "nights.html";
 
 pub(super) type Body = UnsyncBoxBody<Bytes, io::Error>;
 
-/// Files of a run that have an address, with what they are.
+/// The files of a run that may be served, with their content types.
 pub(in crate::report) const FILES: [(&str, &str); 14] = [
     ("report.html", HTML),
     ("report.json", JSON),
@@ -49,7 +49,7 @@ const HTML: &str = "text/html; charset=utf-8";
 const JSON: &str = "application/json";
 const TEXT: &str = "text/plain; charset=utf-8";
 
-/// The runs of a folder at an address.
+/// State of the server: the run index and the listening address.
 #[derive(Debug)]
 pub(super) struct Site {
     runs: Arc<Runs>,
@@ -62,7 +62,7 @@ impl Site {
         Site { runs: Arc::new(Runs::of(folder)), nights, address }
     }
 
-    /// Reads what is known of the runs before somebody asks.
+    /// Fills the run cache in the background, ahead of the first request.
     pub(super) fn prepare(&self) {
         let runs = self.runs.clone();
         tokio::task::spawn_blocking(move || runs.entries());
@@ -78,15 +78,15 @@ impl Site {
         let query = Query::read(request.uri().query().unwrap_or_default());
         let path = decoded(request.uri().path().trim_start_matches('/'));
         let (runs, nights) = (self.runs.clone(), self.nights);
-        // Files are read on a thread that may wait.
+        // Routing reads files, so it runs on a blocking thread.
         let answer = tasks::blocking(move || route(&runs, nights, &path, &query)).await;
         answer.unwrap_or_else(|_| {
             refused(StatusCode::INTERNAL_SERVER_ERROR, "failed to render this page")
         })
     }
 
-    /// Whether a browser means this server. A page of somebody else may have its name lead here,
-    /// and would then read what is served.
+    /// Checks the `Host` header to prevent DNS rebinding, in which another site points its own name
+    /// at this server in order to read its pages.
     fn is_ours(&self, host: Option<&HeaderValue>) -> bool {
         let Some(host) = host.and_then(|host| host.to_str().ok()) else { return false };
         let name = host.rsplit_once(':').map_or(host, |(name, port)| {
@@ -111,7 +111,7 @@ fn route(runs: &Runs, nights: NightsPage, path: &str, query: &Query) -> Response
             let runs: Vec<_> = listing.rows.iter().map(|row| &row.card).collect();
             json!({"found": listing.found.0, "all": listing.found.1, "runs": runs}).to_string()
         };
-        // Programs of earlier releases know runs alone.
+        // List only runs by default, because clients of earlier releases do not know about jobs.
         let kind = if query.kind.is_empty() { "run" } else { &query.kind };
         let query = Query { kind: kind.to_owned(), ..query.clone() };
         return whole(JSON, list(runs, &query, twin).into_bytes());
@@ -151,7 +151,7 @@ fn route(runs: &Runs, nights: NightsPage, path: &str, query: &Query) -> Response
     }
 }
 
-/// A page with a link to the list, which it has only here, and to the job that made the run.
+/// Adds links to the run list and to the run's parent job. They work only on the server.
 fn with_way_back(page: Vec<u8>, name: &str) -> Vec<u8> {
     let page = match String::from_utf8(page) {
         Ok(page) => page,
@@ -161,7 +161,7 @@ fn with_way_back(page: Vec<u8>, name: &str) -> Vec<u8> {
     if let Some((job, _)) = name.split_once('/') {
         way += &format!(" <a href=\"/{}/\">back</a>", encoded(job));
     }
-    // Pages of comparisons and release checks before 0.2 have the name of the command there.
+    // Comparison and gate pages written before 0.2 include the subcommand in the breadcrumb.
     for sign in ["<b>squall</b>", "<b>squall compare</b>", "<b>squall gate</b>"] {
         if page.contains(sign) {
             return page.replacen(sign, &way, 1).into_bytes();
@@ -170,7 +170,7 @@ fn with_way_back(page: Vec<u8>, name: &str) -> Vec<u8> {
     page.replacen("<main>", &format!("<main>\n<p class=\"crumb\">{way}</p>"), 1).into_bytes()
 }
 
-/// What is asked for of the list, shown in one way or the other.
+/// Builds the page of the run list that `query` selects, and formats it with `render`.
 fn list(runs: &Runs, query: &Query, show: impl FnOnce(&Listing<'_>) -> String) -> String {
     let entries = runs.entries();
     let chosen = query.choose(&entries);
@@ -219,9 +219,9 @@ fn list(runs: &Runs, query: &Query, show: impl FnOnce(&Listing<'_>) -> String) -
     })
 }
 
-/// A run without a report: what was recorded by now.
+/// Responds with the live page of a run that has no report yet.
 fn running(run: &RunFolder, name: &str) -> Option<Response<Body>> {
-    // The last line may be half written, which a history may.
+    // The last line may be incomplete, which the history reader tolerates.
     let bytes = std::fs::read(run.history()).ok()?;
     let history = History::read(bytes.as_slice()).ok()?;
     Some(whole(HTML, live(name, &history).into_bytes()))

@@ -1,4 +1,5 @@
-//! A run as one file: everything but the nodes' own data, which may be large and says little.
+//! Streams a run directory as a `.tar.gz` archive. The nodes' data directories are omitted, because
+//! they can be large and are rarely useful.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -12,14 +13,15 @@ use squall_checker::sorting::LightSort as _;
 use tar::{Builder, Header};
 use tokio::runtime::Handle;
 
-/// Bytes that are sent at once.
+/// Minimum size of a response chunk, except for the last one.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// Writes a run's folder as `NAME/…` into a `.tar.gz`, piece by piece.
+/// Streams `dir` to `sender` as a `.tar.gz` whose entries are under `name/`.
 pub(super) fn send(folder: &Path, name: &str, to: Sender<Bytes, io::Error>) {
     let pipe = Pipe { to, chunk: Vec::with_capacity(CHUNK_BYTES), runtime: Handle::current() };
     let mut archive = Builder::new(GzEncoder::new(pipe, Compression::fast()));
-    // Who reads has gone, or sees a file that ends too early: gzip has a length and a checksum.
+    // On an error the client has either disconnected or will detect the truncation from gzip's
+    // trailer.
     let _ = add(&mut archive, folder, Path::new(name))
         .and_then(|()| archive.into_inner()?.finish()?.flush());
 }
@@ -29,14 +31,14 @@ fn add(archive: &mut Builder<impl Write>, folder: &Path, name: &Path) -> io::Res
     entries.light_sort_by_key(fs::DirEntry::file_name);
     for entry in entries {
         let (path, name) = (entry.path(), name.join(entry.file_name()));
-        // Links are not followed, and sockets are left out.
+        // Skip symbolic links and sockets.
         let kind = entry.file_type()?;
         if kind.is_dir() && entry.file_name() != "data" {
             add(archive, &path, &name)?;
         } else if kind.is_file() {
             let file = File::open(path)?;
             let mut header = Header::new_gnu();
-            // A file that grows meanwhile is cut where it ended.
+            // A file that is still growing is truncated to its current length.
             let length = file.metadata()?.len();
             header.set_size(length);
             header.set_mode(0o644);
@@ -46,7 +48,7 @@ fn add(archive: &mut Builder<impl Write>, folder: &Path, name: &Path) -> io::Res
     Ok(())
 }
 
-/// The way from a thread that compresses to the connection.
+/// Adapter through which the blocking compression thread writes to the response body.
 struct Pipe {
     to: Sender<Bytes, io::Error>,
     chunk: Vec<u8>,

@@ -1,4 +1,5 @@
-//! What stands beside the runs: nights, comparisons and release checks, each with a page of its own.
+//! Lists the multi-run jobs in a results directory: fuzzing campaigns, comparisons and release
+//! gates. Each has its own page.
 
 use std::fs;
 use std::path::Path;
@@ -11,16 +12,16 @@ use crate::codec;
 use crate::report::Card;
 use crate::report::words::shortened;
 
-/// A kind of job that makes many runs.
+/// A kind of job that makes many runs, with the names of its output files.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Job {
-    /// As the list calls it.
+    /// Identifier used in the `?kind=` filter.
     pub(super) kind: &'static str,
-    /// Its page.
+    /// File name of the HTML report.
     pub(super) page: &'static str,
-    /// What it came to, as data.
+    /// File name of the JSON result.
     data: &'static str,
-    /// The same for people: the first paragraph says it.
+    /// File name of the text report, whose first paragraph is the summary.
     text: &'static str,
 }
 
@@ -30,7 +31,7 @@ pub(super) const JOBS: [Job; 3] = [
     Job { kind: "release check", page: "gate.html", data: "gate.json", text: "gate.txt" },
 ];
 
-/// The name under which a page shows a kind of result. Addresses keep the released `?kind=`.
+/// Returns the display name of a kind of result. URLs keep the released `?kind=` values.
 pub(super) fn label(kind: &'static str) -> &'static str {
     match kind {
         "night" => "fuzzing campaign",
@@ -39,7 +40,7 @@ pub(super) fn label(kind: &'static str) -> &'static str {
     }
 }
 
-/// Files of jobs that have an address beside their pages.
+/// The files of a job that may be served in addition to its page.
 pub(super) const FILES: [&str; 12] = [
     "summary.json",
     "summary.txt",
@@ -55,15 +56,16 @@ pub(super) const FILES: [&str; 12] = [
     "nights.json",
 ];
 
-/// Longest sentence of a row, in characters.
+/// Maximum length of a row's summary, in characters.
 const SENTENCE_MAX: usize = 200;
 
-/// The row of a folder that is not a run; `None` if it is nothing of ours.
+/// Returns the list entry of a job directory, or `None` if `dir` holds no job. `cached` is reused
+/// if the result file is unchanged.
 pub(super) fn entry(folder: &Path, name: &str, known: Option<&Entry>) -> Option<Entry> {
     let changed = |file: &str| fs::metadata(folder.join(file)).and_then(|it| it.modified()).ok();
     let judged = JOBS.iter().find_map(|job| Some((changed(job.data)?, job)));
     let Some((changed, job)) = judged else {
-        // A night that goes on, was ended, or is one part of several.
+        // A campaign that is still running, was interrupted, or is one shard of several.
         let sentence = "no verdict yet: the campaign is still running, was interrupted, or is a shard that \
              needs `squall merge`";
         let card = Card { sentence: sentence.into(), ..card(folder, name) };
@@ -75,11 +77,11 @@ pub(super) fn entry(folder: &Path, name: &str, known: Option<&Entry>) -> Option<
     }
     let text = fs::read_to_string(folder.join(job.text)).unwrap_or_default();
     let paragraph = text.lines().take_while(|line| !line.trim().is_empty());
-    // What a comparison says takes more than a line.
+    // A comparison's summary spans several lines.
     let n_lines = if job.kind == "comparison" { usize::MAX } else { 1 };
     let first = paragraph.take(n_lines).collect::<Vec<_>>().join(" ");
     let verdict = verdict(job, folder);
-    // A night says its verdict first.
+    // A campaign's summary starts with its verdict, which has its own column.
     let word = verdict.map(|verdict| verdict.word().to_uppercase()).unwrap_or_default();
     let sentence = first.strip_prefix(&word).unwrap_or(&first).trim();
     let sentence = shortened(sentence, SENTENCE_MAX);
@@ -87,7 +89,7 @@ pub(super) fn entry(folder: &Path, name: &str, known: Option<&Entry>) -> Option<
     Some(Entry { changed, at: changed, card, job: Some(job) })
 }
 
-/// What can be said of a job before it is judged.
+/// Returns a job's card with the fields that are known before it has a verdict.
 fn card(folder: &Path, name: &str) -> Card {
     let night = read(&folder.join("night.json")).unwrap_or_default();
     let systems = night["systems"].as_array().into_iter().flatten().filter_map(Value::as_str);
@@ -99,7 +101,7 @@ fn card(folder: &Path, name: &str) -> Card {
     }
 }
 
-/// What a job is worth; a comparison is not worth more or less.
+/// Reads the verdict of a job. Comparisons have none.
 fn verdict(job: &Job, folder: &Path) -> Option<Verdict> {
     if job.kind == "comparison" {
         return None;

@@ -1,8 +1,8 @@
-//! `squall serve`: the runs of a folder in a browser.
+//! Implements `squall serve`, an HTTP server for browsing a results directory.
 //!
-//! Only GET, and no path is taken from the address: a run is looked up among those that the folder
-//! has, a file among those that a run may have. [`runs`] knows the runs, [`answer`] what each
-//! address shows, [`download`] a run as one file.
+//! The server is read-only and never uses a URL as a file path: runs are looked up in the directory
+//! listing, and files in a fixed allowlist. [`runs`] indexes the runs, [`routes`] handles requests,
+//! and [`download`] archives a run.
 
 mod answer;
 mod download;
@@ -30,14 +30,14 @@ use crate::exit::usage;
 pub(super) use self::answer::FILES;
 use self::answer::Site;
 
-/// Makes the page of all nights in a folder; none if there are no nights. Many runs are no matter of this
-/// module, so its caller knows how.
+/// Renders the page of failures across all campaigns in a directory, or returns `None` if it has no
+/// campaigns. The caller supplies it, so that this module does not depend on campaigns.
 pub(crate) type NightsPage = fn(&Path) -> Result<Option<String>>;
 
 /// How long a client may take to send its request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Serves the runs in this folder until the process ends. `ready` hears the address.
+/// Serves the runs in `dir` until the process exits. `on_ready` receives the bound address.
 pub(crate) fn serve(
     folder: &Path,
     nights: NightsPage,
@@ -64,7 +64,7 @@ pub(crate) fn serve(
         site.prepare();
         ready(address);
         loop {
-            // A client that is gone again is no reason to end.
+            // A client that has already disconnected must not stop the server.
             let Ok((stream, _)) = listener.accept().await else { continue };
             let site = site.clone();
             tokio::spawn(async move {
@@ -72,7 +72,7 @@ pub(crate) fn serve(
                     let site = site.clone();
                     async move { Ok::<_, Infallible>(site.answer(&request).await) }
                 });
-                // What goes wrong with one connection, its client sees.
+                // A connection error affects only that client, which notices it anyway.
                 let _ = http1::Builder::new()
                     .timer(TokioTimer::new())
                     .header_read_timeout(REQUEST_TIMEOUT)

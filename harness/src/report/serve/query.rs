@@ -1,5 +1,4 @@
-//! What an address asks of the list: search, filters, order and page. The same fields make the
-//! addresses of other views.
+//! Parses and builds the query string of the run list: search text, filters, sort order and page.
 
 use std::cmp::Ordering;
 use std::fmt::Write;
@@ -11,14 +10,13 @@ use squall_checker::verdict::Verdict;
 use super::runs::Entry;
 use crate::report::Card;
 
-/// Rows of a page.
 pub(super) const ROWS: usize = 200;
 
-/// By what runs are sorted, and whether the largest comes first.
+/// The column by which the run list is sorted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Sort {
-    /// Their names begin with their time.
+    /// By start time, newest first. A run's name begins with its start time.
     #[default]
     Newest,
     Verdict,
@@ -31,7 +29,7 @@ pub(super) enum Sort {
 }
 
 impl Sort {
-    /// With the name of its column, in their order.
+    /// All columns with their titles, in display order.
     pub(super) const ALL: [(&'static str, Sort); 8] = [
         ("run", Sort::Newest),
         ("verdict", Sort::Verdict),
@@ -52,15 +50,15 @@ impl Sort {
     }
 }
 
-/// The part of an address behind the question mark. Fields that are unknown are passed over.
+/// The parsed query string of the run list. Unknown parameters are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Query {
-    /// Words that all have to stand somewhere in the row.
+    /// Search terms, all of which must appear in a row.
     pub(super) search: String,
     pub(super) verdict: Option<Verdict>,
-    /// The group of failures; all if it is empty.
+    /// The failure group to show; empty for all.
     pub(super) group: String,
-    /// What was done, by its name in the list: a night, a comparison. All if it is empty.
+    /// The kind of result to show, such as `run` or `comparison`; empty for all.
     pub(super) kind: String,
     pub(super) sort: Sort,
     pub(super) page: usize,
@@ -84,7 +82,7 @@ impl Query {
         query
     }
 
-    /// The address of this view.
+    /// Returns the URL of the run list with this query.
     pub(super) fn address(&self) -> String {
         let mut address = format!("/?q={}", encoded(&self.search));
         if let Some(verdict) = self.verdict {
@@ -105,7 +103,7 @@ impl Query {
         address
     }
 
-    /// What matches, in its order; the newest came first.
+    /// Returns the matching entries in the requested order. `entries` must be sorted newest first.
     pub(super) fn choose<'a>(&self, entries: &'a [Entry]) -> Vec<&'a Entry> {
         let words: Vec<String> = self.search.split_whitespace().map(str::to_lowercase).collect();
         let matches = |entry: &&Entry| {
@@ -136,7 +134,7 @@ impl Query {
     }
 }
 
-/// All that a row shows, in lower case.
+/// Returns the searchable text of a row, in lower case.
 fn text(card: &Card) -> String {
     let verdict = card.verdict.map_or("", Verdict::word);
     let mut text = format!(
@@ -150,7 +148,7 @@ fn text(card: &Card) -> String {
     text.to_lowercase()
 }
 
-/// All that a run can be worth, in the order in which the page offers them.
+/// All verdicts, in the order of the page's filter links.
 pub(super) const VERDICTS: [Verdict; 5] =
     [Verdict::Invalid, Verdict::Unknown, Verdict::Vacuous, Verdict::HarnessError, Verdict::Valid];
 
@@ -158,7 +156,7 @@ fn verdict(word: &str) -> Option<Verdict> {
     VERDICTS.into_iter().find(|verdict| verdict.word() == word)
 }
 
-/// `a+b%2Fc` as `a b/c`. What is no such text stays as it is.
+/// Decodes URL form encoding: `a+b%2Fc` becomes `a b/c`. Invalid escapes are left unchanged.
 pub(super) fn decoded(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();

@@ -1,4 +1,4 @@
-//! The runs of a folder. What is known of one is kept until its report changes.
+//! Indexes the runs in a results directory. A run's entry is cached until its report changes.
 
 use std::collections::HashMap;
 use std::fs::{self, DirEntry, File};
@@ -18,31 +18,31 @@ use crate::codec;
 use crate::report::Card;
 use crate::results::{LATEST, RunFolder};
 
-/// The header stands within the first bytes of a history.
+/// Maximum number of bytes read to find a history's header.
 const HEAD_BYTES: u64 = 8 << 10;
 
-/// A run whose history grew so recently goes on.
+/// A run counts as in progress if its history was modified within this time.
 const QUIET: Duration = Duration::from_secs(10);
 
-/// Threads that read what is not known yet.
+/// Number of threads that read uncached entries.
 const READERS: usize = 4;
 
-/// All runs of one folder, and what other jobs have left there.
+/// Cached index of the runs and jobs in a results directory.
 #[derive(Debug)]
 pub(super) struct Runs {
     folder: PathBuf,
     known: Mutex<HashMap<String, Entry>>,
 }
 
-/// What a folder holds, in one row.
+/// The run list's entry for one run or job directory.
 #[derive(Debug, Clone)]
 pub(super) struct Entry {
-    /// When its judgement changed last.
+    /// Modification time of the result file, used to invalidate the cache.
     pub(super) changed: SystemTime,
-    /// When it began, as far as its name says it.
+    /// Start time parsed from the run's name, or else the modification time.
     pub(super) at: SystemTime,
     pub(super) card: Card,
-    /// What it is, if it is not a run.
+    /// The kind of job; `None` for a single run.
     pub(super) job: Option<&'static Job>,
 }
 
@@ -51,11 +51,11 @@ impl Entry {
         let begin = name.get(..16).unwrap_or_default();
         let begin = NaiveDateTime::parse_from_str(begin, "%Y%m%dT%H%M%SZ").ok();
         let at = begin.map_or(changed, |begin| begin.and_utc().into());
-        // The folder may have been renamed since.
+        // Use the directory's name, which may have changed since the report was written.
         Entry { changed, at, card: Card { name: name.to_owned(), ..card }, job: None }
     }
 
-    /// Its kind, as the list calls it.
+    /// Returns the identifier that the `?kind=` filter matches.
     pub(super) fn kind(&self) -> &'static str {
         self.job.map_or("run", |job| job.kind)
     }
@@ -66,18 +66,17 @@ impl Runs {
         Runs { folder: folder.to_owned(), known: Mutex::default() }
     }
 
-    /// Where they are.
     pub(super) fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// The run of exactly this name.
+    /// Returns the run whose directory has exactly this name.
     pub(super) fn find(&self, name: &str) -> Option<RunFolder> {
         self.names().into_iter().find(|other| other == name).map(|name| self.at(&name))
     }
 
-    /// The folder at this path below, each part of which is a folder by exactly this name: nothing leads
-    /// out, and no link is followed.
+    /// Resolves a URL path to a subdirectory by matching each component against a directory
+    /// listing. This prevents path traversal and never follows symbolic links.
     pub(super) fn below(&self, path: &str) -> Option<PathBuf> {
         let mut folder = self.folder.clone();
         for name in path.split('/') {
@@ -101,10 +100,10 @@ impl Runs {
         names.filter(|name| name != LATEST && !name.starts_with('.')).collect()
     }
 
-    /// What is known of each folder, the newest first.
+    /// Returns the entries of all runs and jobs, newest first, and refreshes the cache.
     pub(super) fn entries(&self) -> Vec<Entry> {
         let names = self.names();
-        // Nothing is left half done by a thread that panics while it holds this.
+        // Poisoning is harmless: the cache is only ever replaced as a whole.
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let part = names.len().div_ceil(READERS).max(1);
         let read = |names: &[String]| -> Vec<Entry> {
@@ -129,7 +128,7 @@ impl Runs {
         let judged = [folder.report_data(), folder.verdict()];
         let judged = judged.into_iter().find_map(|path| Some((changed(&path)?, path)));
         let Some((at, path)) = judged else {
-            // One that was never judged: it goes on, or it was cut.
+            // The run was never checked: it is still in progress or was interrupted.
             let Some(at) = changed(&folder.history()).or_else(|| changed(&folder.plan())) else {
                 return jobs::entry(folder.root(), name, known);
             };
@@ -158,7 +157,7 @@ pub(super) fn empty() -> Card {
     }
 }
 
-/// A run without a verdict: what its history says at its begin.
+/// Builds the card of a run without a verdict from its history header.
 fn of_header(folder: &RunFolder) -> Option<Card> {
     let mut line = String::new();
     let history = File::open(folder.history()).ok()?.take(HEAD_BYTES);
@@ -167,7 +166,7 @@ fn of_header(folder: &RunFolder) -> Option<Card> {
     Some(Card { system, workload, seed, ..empty() })
 }
 
-/// A run of an older version, which has no such file.
+/// Builds a card from `verdict.json`, for runs of older versions that have no `report.json`.
 fn of_verdict(folder: &RunFolder) -> Option<Card> {
     let file = BufReader::new(File::open(folder.verdict()).ok()?);
     let verdict: Value = serde_json::from_reader(file).ok()?;
@@ -182,7 +181,7 @@ fn of_verdict(folder: &RunFolder) -> Option<Card> {
     })
 }
 
-/// Whether a run without a verdict is still recorded.
+/// Returns whether a run has no verdict and its history is still being written.
 pub(super) fn goes_on(folder: &RunFolder) -> bool {
     let changed = fs::metadata(folder.history()).and_then(|found| found.modified());
     let quiet = changed.ok().and_then(|changed| changed.elapsed().ok());

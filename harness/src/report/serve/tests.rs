@@ -1,4 +1,4 @@
-//! The server as a browser and as somebody with odd addresses sees it.
+//! Tests of the report server, with ordinary browser requests and with malicious paths and hosts.
 
 use std::path::Path;
 use std::time::SystemTime;
@@ -28,7 +28,7 @@ fn card(name: &str, verdict: Verdict, operations: u64) -> Card {
     }
 }
 
-/// A folder with runs of which only what is listed is there.
+/// Creates a results directory with a minimal run directory for each card.
 fn folder(cards: &[Card]) -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
     for card in cards {

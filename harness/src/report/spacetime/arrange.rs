@@ -1,5 +1,5 @@
-//! Where everything goes: events to x by when they can have happened, nodes to y, messages to
-//! arrows.
+//! Lays out the space-time diagram: events go on the x axis in causal order, each node gets a
+//! horizontal lane, and messages become arrows.
 
 use std::collections::BTreeMap;
 
@@ -10,69 +10,69 @@ use crate::report::svg::CHAR_PX;
 use crate::report::timeline::{Axis, Span, compress};
 use crate::report::witness::words::{columns, value};
 
-/// Top of the first lane's stretch: above it stands what is broken.
+/// Top of the first lane. The heading that names the violation is above it.
 pub(super) const TOP_PX: f64 = 52.0;
-/// From lane to lane.
+/// Vertical distance between lanes.
 pub(super) const LANE_PX: f64 = 92.0;
-/// Between the names and the first event, and after the last.
+/// Margin between the node names and the first event, and after the last event.
 const MARGIN_PX: f64 = 34.0;
-/// No picture is narrower: the sentence needs room.
+/// Minimum width of the diagram, so that the heading fits.
 const WIDTH_MIN_PX: f64 = 760.0;
-/// How far a message whose other end is unknown is drawn.
+/// Horizontal length of the stub drawn for a message whose other end is unknown.
 const STUB_PX: f64 = 26.0;
-/// Such a message's way towards the other lane, as a part of it.
+/// Vertical length of a message stub, as a fraction of the distance between lanes.
 const STUB_PART: f64 = 0.4;
-/// A pause that is marked as left out.
+/// Gaps between events that are longer than this are marked as omitted time.
 const PAUSE_NS: u64 = 1_000_000_000;
 
-/// A place, in pixels.
+/// `(x, y)` coordinates in pixels.
 pub(super) type Point = (f64, f64);
 
-/// What became of a message, as far as the picture knows.
+/// What the events in the diagram show about a message's delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fate {
-    /// Both ends are drawn.
+    /// Both the send and the receive are in the diagram.
     Received,
-    /// No receipt is among the events, though those of the receiver reach back to the sending:
-    /// lost, or still under way.
+    /// Lost or still in transit: the receiver's events reach back to the send but include no
+    /// receive.
     Lost,
-    /// The receiver's events begin only after the sending: nobody knows.
+    /// Delivery is unknown, because the receiver's events start after the send.
     Unseen,
-    /// It was sent before the first event.
+    /// The message was sent before the diagram starts.
     Earlier,
 }
 
-/// One message.
+/// A message and the position of its arrow.
 #[derive(Debug)]
 pub(super) struct Arrow<'a> {
     pub(super) message: &'a NeighbourMessage,
     pub(super) from: Point,
     pub(super) to: Point,
     pub(super) fate: Fate,
-    /// Whether one of its ends breaks the rule.
+    /// Whether the send or the receive event violates the rule.
     pub(super) breaks: bool,
-    /// Whether it was received no later than it was sent: a broken trace.
+    /// Whether the receive is not after the send, which means that a trace is corrupt.
     pub(super) falls: bool,
 }
 
-/// The measures of one picture, in pixels.
+/// Positions of all elements of a space-time diagram, in pixels.
 #[derive(Debug)]
 pub(super) struct Arranged<'a> {
     pub(super) around: &'a Neighbourhood,
-    /// One per event.
+    /// Position of each event.
     pub(super) points: Vec<Point>,
     pub(super) arrows: Vec<Arrow<'a>>,
-    /// Where time begins and ends.
+    /// X coordinates of the start and end of the time axis.
     pub(super) span: (f64, f64),
     pub(super) width: f64,
-    /// Below the last lane.
+    /// Y coordinate of the lower edge of the last lane.
     pub(super) bottom: f64,
-    /// Middles of stretches over a second, with their lengths in nanoseconds.
+    /// Centre x coordinate and length in nanoseconds of each gap longer than a second.
     pub(super) pauses: Vec<(f64, u64)>,
 }
 
 impl<'a> Arranged<'a> {
-    /// Arranges what is around a violation.
+    /// Lays out the events and messages around a violation.
     pub(super) fn of(around: &'a Neighbourhood) -> Arranged<'a> {
         let moments_ns = moments(around);
         let axis = axis(around, &moments_ns);
@@ -100,7 +100,7 @@ impl<'a> Arranged<'a> {
         }
     }
 
-    /// The x of the first and the last event that break the rule.
+    /// Returns the x coordinates of the first and last event that violate the rule.
     pub(super) fn zone(&self) -> Option<(f64, f64)> {
         let broken = self.around.events.iter().zip(&self.points).filter(|(event, _)| event.breaks);
         let xs: Vec<f64> = broken.map(|(_, point)| point.0).collect();
@@ -109,7 +109,7 @@ impl<'a> Arranged<'a> {
     }
 }
 
-/// `n2`, or `n2 (n2-b)` where the node is another member.
+/// Returns a lane's label: `n2`, or `n2 (n2-b)` if the member name differs from the node name.
 pub(super) fn lane_name(lane: &Lane) -> String {
     match &lane.member {
         Some(member) => format!("{} ({})", value(&lane.node), value(member)),
@@ -117,13 +117,13 @@ pub(super) fn lane_name(lane: &Lane) -> String {
     }
 }
 
-/// The line of a lane.
+/// Returns the y coordinate of a lane's line.
 pub(super) fn lane_y(lane: usize) -> f64 {
     TOP_PX + LANE_PX * (lane as f64 + 0.5)
 }
 
-/// When each event can have happened, in nanoseconds from the first: its own clock's word, but
-/// after what caused it.
+/// Returns each event's time relative to the earliest event. It is the node's own timestamp, moved
+/// later where necessary to follow the events that happened before it.
 fn moments(around: &Neighbourhood) -> Vec<u64> {
     let first_ns = around.events.iter().map(|event| event.time_ns).min().unwrap_or(0);
     let causes: BTreeMap<usize, usize> = sorting::map(
@@ -147,7 +147,8 @@ fn axis(around: &Neighbourhood, moments_ns: &[u64]) -> Axis {
     for (event, &moment_ns) in around.events.iter().zip(moments_ns) {
         *weighed.entry(moment_ns).or_default() |= event.breaks;
     }
-    // The more lanes an arrow crosses, the wider it is: none stands too steep to be followed.
+    // Give an arrow more width for each lane that it crosses, so that it is not too steep to
+    // follow.
     let spans: Vec<Span> = around
         .messages
         .iter()
@@ -168,7 +169,7 @@ fn arrow<'a>(
 ) -> Option<Arrow<'a>> {
     let point = |place: Option<usize>| points.get(place?).copied();
     let towards = |own_y: f64, lane: Option<usize>| {
-        // Out of the picture if nobody knows whither, or if it is the own lane.
+        // Point upwards if the other end's lane is unknown or is the same lane.
         let other_y = lane.map(lane_y).filter(|y| *y != own_y).unwrap_or(own_y - LANE_PX);
         own_y + (other_y - own_y).clamp(-LANE_PX, LANE_PX) * STUB_PART
     };

@@ -1,4 +1,4 @@
-//! The picture itself: from measures to marks.
+//! Draws a laid-out space-time diagram as SVG.
 
 use maud::{Markup, html};
 use squall_checker::judge::RuleFinding;
@@ -12,14 +12,13 @@ use crate::report::svg::{CHAR_PX, Drawing, SMALL_PX, circle, line, n, path, rect
 use crate::report::witness::words::{columns, duration, long};
 use crate::report::words::shortened;
 
-/// Below the last lane: the axis with its times, and what is left out.
+/// Heights below the last lane of the time axis and of the labels for omitted time.
 const FOOT_PX: (f64, f64) = (30.0, 16.0);
-/// Half the height of a diamond, and of one that breaks the rule.
+/// Half the height of an event's diamond: normal, and for an event that violates the rule.
 const MARK_PX: (f64, f64) = (4.5, 7.5);
-/// An arrow stops this far before the event, so that both are seen.
+/// Gap between an arrowhead and its event, so that both are visible.
 const STOP_PX: f64 = 4.0;
 
-/// The picture.
 pub(super) fn drawing(arranged: &Arranged<'_>, finding: &RuleFinding) -> Drawing {
     let foot = if arranged.pauses.is_empty() { FOOT_PX.0 } else { FOOT_PX.0 + FOOT_PX.1 };
     let marks = html! {
@@ -40,7 +39,7 @@ pub(super) fn drawing(arranged: &Arranged<'_>, finding: &RuleFinding) -> Drawing
     }
 }
 
-/// What is broken, and what the rule asks.
+/// Draws the heading: the violation and the statement of the rule.
 fn head(arranged: &Arranged<'_>, finding: &RuleFinding) -> Markup {
     let fit =
         |text: &str, char_px: f64| shortened(text, ((arranged.width - 24.0) / char_px) as usize);
@@ -66,7 +65,7 @@ fn lanes(arranged: &Arranged<'_>) -> Markup {
     }
 }
 
-/// From the first event that breaks the rule to the last.
+/// Shades the range from the first to the last event that violates the rule.
 fn zone(arranged: &Arranged<'_>) -> Markup {
     let Some((x0, x1)) = arranged.zone() else { return html! {} };
     let edge = |x: f64| line(x, TOP_PX, x, arranged.bottom, "edge");
@@ -77,7 +76,7 @@ fn zone(arranged: &Arranged<'_>) -> Markup {
     }
 }
 
-/// A gap in all lanes where over a second passed.
+/// Draws a break in all lanes wherever more than a second passed.
 fn pauses(arranged: &Arranged<'_>) -> Markup {
     let gap = |x: f64, y: f64| {
         html! {
@@ -121,7 +120,7 @@ fn message(arranged: &Arranged<'_>, arrow: &Arrow<'_>) -> Markup {
     }
 }
 
-/// The point of an arrow: a triangle along its way.
+/// Draws a triangular arrowhead with its tip at `(x, y)`.
 fn tip_of(arrow: &Arrow<'_>, (x, y): Point) -> Markup {
     let ((x0, y0), (x1, y1)) = (arrow.from, arrow.to);
     let way = (x1 - x0).hypot(y1 - y0).max(1.0);
@@ -206,8 +205,8 @@ fn names(arranged: &Arranged<'_>) -> Markup {
     }
 }
 
-/// The line of time with the moments of what breaks the rule, then of the ends, then of others,
-/// where there is room.
+/// Draws the time axis with as many timestamps as fit. Violating events have priority, then the two
+/// ends of the axis.
 fn axis(arranged: &Arranged<'_>) -> Markup {
     let (left, right) = arranged.span;
     let y = arranged.bottom + 4.0;
@@ -247,7 +246,7 @@ fn axis(arranged: &Arranged<'_>) -> Markup {
     }
 }
 
-/// A moment of the run, negative before its begin.
+/// Formats a time relative to the start of the run; earlier times are negative.
 pub(super) fn at(time_ns: i64, digits: usize) -> String {
     let sign = if time_ns < 0 { "−" } else { "" };
     format!("{sign}{}", with_digits(time_ns.unsigned_abs(), digits))

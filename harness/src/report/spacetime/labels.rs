@@ -1,8 +1,8 @@
-//! Which names have room, and where: first fit among a few places, so that no text crosses another,
-//! a mark or an arrow.
+//! Places the labels of the space-time diagram. Each label takes the first of a few candidate
+//! positions that overlaps no other label, event or arrow.
 //!
-//! What breaks the rule is named first and in any case, then local steps, then messages. A name
-//! without a place stays in the title of its mark and in the page's table.
+//! Violating events are labelled first and always, then local events, then messages. A label that
+//! does not fit is still available as a tooltip and in the page's table.
 
 use squall_checker::sorting::LightSort as _;
 
@@ -10,26 +10,26 @@ use super::arrange::{Arranged, Arrow, Point, lane_y};
 use crate::report::svg::SMALL_PX;
 use crate::report::witness::words::{columns, value};
 
-/// Height of small text above and below its base line.
+/// Height of small text above and below its baseline.
 const TEXT_PX: (f64, f64) = (9.5, 3.0);
-/// Room that a mark takes around its middle.
+/// Clearance around the centre of an event's marker.
 const MARK_PX: f64 = 6.0;
-/// From an event to the base line of its name, nearest first.
+/// Candidate vertical offsets from an event to its label's baseline, nearest first.
 const EVENT_DY_PX: [f64; 4] = [-11.0, 20.0, -25.0, 34.0];
-/// Places along an arrow.
+/// Candidate label positions, as fractions of an arrow's length.
 const ARROW_PARTS: [f64; 5] = [0.5, 0.35, 0.65, 0.22, 0.78];
 
-/// A name with its place.
+/// A label of an event or message, with its position.
 #[derive(Debug, PartialEq)]
 pub(super) struct Label {
-    /// Where its text begins: left end of the base line.
+    /// Left end of the text's baseline.
     pub(super) at: Point,
     pub(super) width: f64,
     pub(super) text: String,
     pub(super) breaks: bool,
 }
 
-/// A rectangle from its left upper to its right lower corner.
+/// An axis-aligned rectangle, given by its top left and bottom right corners.
 #[derive(Debug, Clone, Copy)]
 struct Room(Point, Point);
 
@@ -39,7 +39,7 @@ impl Label {
         Room((x - 3.0, y - TEXT_PX.0), (x + self.width + 3.0, y + TEXT_PX.1))
     }
 
-    /// Left, top, width and height of the plate under it.
+    /// Returns the left, top, width and height of the label's background rectangle.
     pub(super) fn plate(&self) -> [f64; 4] {
         let Room((left, top), (right, bottom)) = self.room();
         [left + 1.0, top, right - left - 2.0, bottom - top]
@@ -51,7 +51,7 @@ impl Room {
         self.0.0 < other.1.0 && other.0.0 < self.1.0 && self.0.1 < other.1.1 && other.0.1 < self.1.1
     }
 
-    /// Whether a straight line passes through: cut to the rectangle's stretch of each axis in turn.
+    /// Returns whether a line segment crosses the rectangle, by clipping it to each axis in turn.
     fn crosses(&self, (from, to): (Point, Point)) -> bool {
         let mut parts = (0.0_f64, 1.0_f64);
         for (start, way, low, high) in [
@@ -71,7 +71,7 @@ impl Room {
     }
 }
 
-/// The names that have room.
+/// Returns the labels that fit, with their positions.
 pub(super) fn labels(arranged: &Arranged<'_>) -> Vec<Label> {
     let mut desk = Desk { arranged, labels: Vec::new() };
     let events = arranged.around.events.iter().zip(&arranged.points);
@@ -81,7 +81,7 @@ pub(super) fn labels(arranged: &Arranged<'_>) -> Vec<Label> {
     for (event, &point) in events.filter(|(event, _)| !event.breaks && !is_end(&event.kind)) {
         desk.name_event(&event.label, point, false);
     }
-    // Nearest to what is broken first: there the names are needed.
+    // Label the messages nearest to the violation first, because they matter most.
     let middle = arranged.zone().map_or(0.0, |(from, to)| (from + to) / 2.0);
     let mut arrows: Vec<&Arrow<'_>> = arranged.arrows.iter().collect();
     arrows.light_sort_by(|one, other| {
@@ -94,7 +94,6 @@ pub(super) fn labels(arranged: &Arranged<'_>) -> Vec<Label> {
     desk.labels
 }
 
-/// Whether an event is the end of a message, which has a name of its own.
 pub(super) fn is_end(kind: &str) -> bool {
     matches!(kind, "send" | "receive")
 }
@@ -110,8 +109,8 @@ impl Desk<'_> {
         let width = columns(&text) * SMALL_PX;
         let starts = [x - 5.0, x - width / 2.0, x + 5.0 - width];
         let places = EVENT_DY_PX.iter().flat_map(|dy| starts.map(|x| (x, y + dy)));
-        // Away from its mark a name would be taken for another's, but what breaks the rule stands
-        // out.
+        // A distant label could be mistaken for another event's, except the highlighted label of a
+        // violation.
         let places: Vec<Point> = places.take(if breaks { 12 } else { 6 }).collect();
         let label = |at| Label { at, width, text: text.clone(), breaks };
         let free = places.iter().map(|&at| label(at)).find(|label| self.is_free(label));
@@ -134,14 +133,14 @@ impl Desk<'_> {
         self.labels.extend(found);
     }
 
-    /// Within the picture and clear of all other names.
+    /// Returns whether `label` is inside the diagram and overlaps no other label.
     fn is_apart(&self, label: &Label) -> bool {
         let room = label.room();
         let is_inside = room.0.0 > self.arranged.span.0 - 30.0 && room.1.0 < self.arranged.width;
         is_inside && !self.labels.iter().any(|other| other.room().touches(&room))
     }
 
-    /// Clear of everything.
+    /// Returns whether `label` overlaps no lane, event, edge, arrow or other label.
     fn is_free(&self, label: &Label) -> bool {
         let room = label.room();
         let lanes = 0..self.arranged.around.lanes.len();
@@ -150,7 +149,7 @@ impl Desk<'_> {
             room.touches(&Room((x - MARK_PX, y - MARK_PX), (x + MARK_PX, y + MARK_PX)))
         });
         let on_edge = self.arranged.zone().is_some_and(|(from, to)| {
-            // What breaks the rule may stand on its own edges.
+            // A violation's label may cross the edges of the shaded range.
             !label.breaks && [from, to].iter().any(|x| room.0.0 < *x && *x < room.1.0)
         });
         let on_arrow =
@@ -164,7 +163,7 @@ fn along(arrow: &Arrow<'_>, part: f64) -> Point {
     (x0 + (x1 - x0) * part, y0 + (y1 - y0) * part)
 }
 
-/// Names of members are as long as somebody made them.
+/// Shortens a long label. Member names come from the store and can have any length.
 fn cut(name: &str) -> String {
     match name.chars().count() {
         ..=24 => name.to_owned(),

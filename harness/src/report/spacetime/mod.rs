@@ -1,9 +1,10 @@
-//! The messages and events around a broken trace rule as a picture: a finding in, `spacetime.svg`
-//! and `spacetime.html` out.
+//! Draws a space-time (Lamport) diagram of the events and messages around a trace rule violation,
+//! for `spacetime.svg` and `spacetime.html`.
 //!
-//! A pure function in the kit of [`super::witness`]: no clock, no file, no font. The judge keeps
-//! some thirty events per node, so its size does not depend on the run's. [`arrange`] says where
-//! everything goes, [`labels`] which names have room, [`draw`] draws, [`page`] tells.
+//! As in [`super::witness`], rendering is a pure function that uses no clock, file or font. The
+//! checker keeps about thirty events per node, so the diagram's size does not depend on the length
+//! of the run. [`layout`] positions the elements, [`labels`] places their labels, [`draw`] produces
+//! the SVG, and [`page`] adds the explanation.
 
 mod arrange;
 mod draw;
@@ -21,13 +22,14 @@ use self::arrange::Arranged;
 use super::page::{Exhibit, crumb};
 use crate::results::Picture;
 
-/// The diagram of the strongest broken rule that has one; `findings` are strongest first.
+/// Renders the diagram files for the most severe violation that has trace events. `findings` must
+/// be sorted most severe first.
 pub(super) fn picture(header: Option<&Header>, findings: &[RuleFinding]) -> Option<Picture> {
     let run = header.map_or_else(|| html! {}, |header| crumb(header, &[]));
     Some(exhibit(findings)?.picture(&run))
 }
 
-/// The same with all that is said about it.
+/// Builds the diagram and its explanation for the first violation that has trace events.
 pub(super) fn exhibit(findings: &[RuleFinding]) -> Option<Exhibit> {
     let broken = findings.iter().filter(|finding| finding.verdict == Verdict::Invalid);
     broken.into_iter().find_map(|finding| {

@@ -1,4 +1,5 @@
-//! What belongs to the picture: what is broken, what the signs mean, and the events as a table.
+//! Builds the text that accompanies the space-time diagram: the violation, the legend and a table
+//! of the events.
 
 use maud::{Markup, html};
 use squall_checker::judge::RuleFinding;
@@ -15,9 +16,9 @@ use crate::report::words::{plural, shortened};
 /// Longest line of evidence on the page, in characters.
 const LINE_CHARS_MAX: usize = 2_000;
 
-/// The picture with all of it.
+/// Combines the diagram with its explanation, legend and event tables.
 pub(super) fn exhibit(finding: &RuleFinding, arranged: &Arranged<'_>, drawing: Drawing) -> Exhibit {
-    // The first line is a sentence about the rule, the others begin with a node's name.
+    // The first line states the rule; the others start with a node name, which is not capitalised.
     let why = finding.evidence.iter().enumerate().map(|(place, line)| {
         let line = shortened(line, LINE_CHARS_MAX);
         if place == 0 { sentence(&line) } else { line }

@@ -1,4 +1,4 @@
-//! The diagram of small stories, as a reader and as an attacker sees it.
+//! Tests of the space-time diagram on small traces, including traces with hostile text.
 
 use squall_checker::judge::{Class, RuleFinding};
 use squall_checker::trace::neighbourhood::{Lane, NeighbourEvent, NeighbourMessage, Neighbourhood};
@@ -36,8 +36,8 @@ fn message(
     }
 }
 
-/// n1 votes for itself, asks n2 and n3; n2 votes twice; the way to n3 loses the message, and one
-/// comes from before.
+/// Builds a trace in which n1 requests votes from n2 and n3, and n2 votes twice. The request to n3
+/// is lost, and one message was sent before the diagram starts.
 fn two_votes(name: &str) -> Neighbourhood {
     Neighbourhood {
         lanes: ["n1", name, "n3"].map(|node| Lane { node: node.into(), member: None }).into(),

@@ -1,5 +1,5 @@
-//! A run in one row of a list. It stands first in `report.json`, so that ten thousand runs are
-//! listed by the first bytes of their files.
+//! Summarises a run for one row of a run list. The summary comes first in `report.json`, so listing
+//! ten thousand runs reads only the first bytes of each file.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -18,43 +18,43 @@ use crate::report::words::shortened;
 use crate::results::RunFolder;
 use crate::results::group::name;
 
-/// Longest text of a row, in characters.
+/// Maximum length of each text field, in characters.
 const CHARS_MAX: usize = 200;
 
-/// It stands within the first bytes of `report.json`.
+/// Number of bytes at the start of `report.json` that are searched for the card.
 const HEAD_BYTES: u64 = 8 << 10;
 
-/// One run, as short as can be.
+/// A short summary of a run, for one row of a run list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Card {
-    /// The run's name; empty for a history of another tool.
+    /// The run's name; empty for a history from another tool.
     pub name: String,
-    /// What it is worth; none while it goes on, or if it was never judged.
+    /// The verdict; `None` if the run is in progress or was never checked.
     pub verdict: Option<Verdict>,
-    /// Why, in one sentence.
+    /// One-sentence explanation of the verdict.
     pub sentence: String,
-    /// `raft, read-index reads, 3 nodes`.
+    /// Description of the system under test, such as `raft, read-index reads, 3 nodes`.
     pub system: String,
-    /// What clients did.
+    /// Name of the workload that the clients ran.
     pub workload: String,
     /// Kinds of the faults that were injected.
     pub faults: BTreeSet<String>,
-    /// How many operations there are.
+    /// Number of operations in the history.
     pub operations: u64,
-    /// What decided the plan.
+    /// The seed from which the plan was generated.
     pub seed: u64,
-    /// The group of failures that it belongs to, as nightly fuzzing calls it.
+    /// Name of the run's failure group, as used by fuzzing campaigns; `None` unless it is invalid.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
 }
 
 impl Card {
-    /// That of a judged run.
+    /// Reads the card from the `report.json` of a checked run.
     pub(crate) fn in_folder(folder: &RunFolder) -> Option<Card> {
         Card::first_in(&folder.report_data())
     }
 
-    /// The first field of `report.json` that is an object.
+    /// Reads the card, which is the first nested JSON object, from the start of a `report.json`.
     pub(in crate::report) fn first_in(path: &Path) -> Option<Card> {
         let mut head = Vec::with_capacity(HEAD_BYTES as usize);
         File::open(path).ok()?.take(HEAD_BYTES).read_to_end(&mut head).ok()?;
@@ -69,7 +69,7 @@ impl Card {
         let system = header.and_then(|header| header.system.split([',', ' ']).next());
         let decisive = report.judgement.decisive();
         let broken = decisive.filter(|_| report.exit_code() == exit::INVALID);
-        // What is well is said in fewer words: it stands in most rows.
+        // Most rows are valid runs, so use the finding's shorter message for them.
         let valid = decisive.filter(|found| found.verdict == Verdict::Valid);
         let sentence = valid.map_or(sentence, |found| found.message.as_str());
         let injected = report.numbers.faults.iter().filter(|fault| fault.skipped.is_none());

@@ -1,4 +1,5 @@
-//! What a report says, as data: `report.json` is this, and the page is made of it.
+//! Builds the content of a report as data. It is serialised as `report.json` and rendered as
+//! `report.html`.
 
 mod card;
 mod next;
@@ -30,48 +31,48 @@ use super::{Material, Report, debug_build};
 use crate::codec;
 use crate::plan::Plan;
 
-/// Version of the file's format. Fields may be added under the same version.
+/// Format version of `report.json`. Fields may be added without changing it.
 const FORMAT: u32 = 1;
-/// Objects with a witness of their own; the others are only named.
+/// Maximum number of violating objects that get a witness; the rest are only listed by name.
 const WITNESSES_MAX: usize = 50;
-/// Objects that are named.
+/// Maximum number of violating objects listed by name.
 const NAMED_MAX: usize = 1_000;
 
-/// What a report says.
+/// The content of a report, as written to `report.json`.
 #[derive(Debug, Serialize)]
 pub(super) struct Summary<'a> {
     squall_report: u32,
-    /// First, so that many runs can be listed fast.
+    /// Must be the first JSON object, so that a run list needs to read only the start of the file.
     run: Card,
     pub(super) verdict: Verdict,
     #[serde(skip_serializing_if = "Option::is_none")]
     class: Option<Class>,
     pub(super) interrupted: bool,
     exit_code: u8,
-    /// For somebody who runs a database.
+    /// One-sentence explanation of the verdict, written for database operators.
     pub(super) sentence: String,
-    /// The rule that decided, by its name, and what it says.
+    /// Name and message of the violated rule that decided the verdict.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) rule: Option<String>,
-    /// Which faults were active while it happened.
+    /// A sentence naming the faults that were active during the violation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) meanwhile: Option<String>,
-    /// The setting that allows it, and the one that forbids it.
+    /// The store setting that allows the anomaly, and the one that prevents it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) setting: Option<Setting>,
-    /// Every object that breaks its rule, the one that was certain first at the top.
+    /// The violating objects, starting with the one whose violation was certain earliest.
     pub(super) violations: Vec<Violation>,
-    /// How many more there are.
+    /// Number of violating objects omitted from `violations`.
     #[serde(skip_serializing_if = "is_zero")]
     pub(super) more_violations: usize,
     pub(super) rules: Vec<Rule>,
-    /// Commands to go on with.
+    /// Suggested follow-up commands.
     pub(super) next: Vec<Next>,
     pub(super) notes: &'a [String],
-    /// The fields of a foreign file whose meaning is unknown.
+    /// Unrecognised fields in a history from another tool.
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
     ignored_fields: &'a [String],
-    /// What a recorded run confirmed and could not observe.
+    /// Summary of what a recorded run confirmed and what it could not observe.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) account: Option<&'a Account>,
     pub(super) outages: Outages,
@@ -81,20 +82,20 @@ pub(super) struct Summary<'a> {
     /// Whether an unoptimised build measured the latencies.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) debug_build: bool,
-    /// What is broken, on the time axis.
+    /// Time ranges of the violations, for the time-axis chart.
     #[serde(skip)]
     pub(super) broken: Vec<Broken>,
 }
 
-/// An object that breaks its rule.
+/// An object whose history violates its consistency model.
 #[derive(Debug, Serialize)]
 pub(super) struct Violation {
-    /// `key k3`.
+    /// The object's name, such as `key k3`.
     pub(super) object: String,
-    /// In plain words; missing where the object is only named.
+    /// Plain-language explanation; `None` if the object has no witness in the report.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) sentence: Option<String>,
-    /// The first line of the history of the operation without a place.
+    /// History line of the invocation of the operation that cannot be linearized.
     #[serde(skip_serializing_if = "Option::is_none")]
     line: Option<u64>,
     #[serde(skip)]
@@ -106,7 +107,7 @@ fn is_zero(number: &usize) -> bool {
 }
 
 impl<'a> Summary<'a> {
-    /// Of a judged history.
+    /// Builds the summary of a checked history.
     pub(super) fn of(report: &'a Report, of: &Material<'_>, timeline: &Timeline) -> Summary<'a> {
         let history = of.history;
         let plan = of.folder.and_then(|folder| codec::read_file(folder.plan()).ok());
@@ -158,7 +159,7 @@ impl<'a> Summary<'a> {
         }
     }
 
-    /// `report.json`.
+    /// Returns the contents of `report.json`.
     pub(super) fn json(&self) -> String {
         let mut text = codec::pretty(self);
         text.push('\n');
@@ -166,7 +167,7 @@ impl<'a> Summary<'a> {
     }
 }
 
-/// One for each violating object, the decisive one first.
+/// Returns a witness for each violating object, up to the limit, with the decisive one first.
 fn witnesses(history: &History, judgement: &Judgement) -> Vec<Witness> {
     let Some(first) = &judgement.witness else { return Vec::new() };
     let examination = &judgement.examination;
@@ -180,7 +181,7 @@ fn witnesses(history: &History, judgement: &Judgement) -> Vec<Witness> {
     std::iter::once(first.clone()).chain(others).take(WITNESSES_MAX).collect()
 }
 
-/// Names the objects without a witness here; returns how many have not even that.
+/// Appends the violating objects that have no witness. Returns how many exceeded the limit.
 fn name_others(history: &History, judgement: &Judgement, named: &mut Vec<Violation>) -> usize {
     let examination = &judgement.examination;
     let mut more = 0;
@@ -195,7 +196,7 @@ fn name_others(history: &History, judgement: &Judgement, named: &mut Vec<Violati
     more
 }
 
-/// What is wrong, where on the time axis.
+/// Returns the time range and label of each violation, for the time-axis chart.
 fn broken(
     history: &History,
     judgement: &Judgement,
@@ -232,7 +233,7 @@ fn broken(
     of_clients.chain(of_transactions).chain(of_nodes).collect()
 }
 
-/// The faults that were active at some moment of a violation; without one, the last before it.
+/// Describes the faults active during a violation or, if there were none, the last fault before it.
 fn meanwhile(timeline: &Timeline, broken: &Broken) -> String {
     let end_ns = |fault: &Injection| fault.heal_asked_ns.or(fault.healed_ns).unwrap_or(u64::MAX);
     let name = |fault: &Injection| {

@@ -1,4 +1,4 @@
-//! What a reader of a report may want to type next, ready to paste.
+//! Suggests commands that the reader of a report may want to run next, ready to paste.
 
 use std::borrow::Cow;
 use std::path::Path;
@@ -11,14 +11,14 @@ use crate::report::hints::{is_described, pasted};
 use crate::report::untried::{self, Untried};
 use crate::results::RunFolder;
 
-/// A command with its purpose.
+/// A suggested shell command and its purpose.
 #[derive(Debug, Serialize)]
 pub(in crate::report) struct Next {
     pub(in crate::report) what: Cow<'static, str>,
     pub(in crate::report) command: String,
 }
 
-/// For a run or a file of this name; the most useful first.
+/// Returns the suggestions for the run or history file at `input_path`, most useful first.
 pub(super) fn of(report: &Report, named: &str, folder: Option<&RunFolder>) -> Vec<Next> {
     let named = pasted(Path::new(named));
     let has_plan = folder.is_some_and(|folder| folder.plan().exists());
@@ -39,7 +39,7 @@ pub(super) fn of(report: &Report, named: &str, folder: Option<&RunFolder>) -> Ve
         Verdict::HarnessError if is_described(report) => {
             add("Read the node logs", format!("tail {named}/nodes/*/log.txt"));
         }
-        // It names its own remedy.
+        // A vacuous verdict already includes its own advice.
         Verdict::Vacuous => {}
         Verdict::HarnessError => {
             add("Check what this machine supports", "squall doctor".to_owned());

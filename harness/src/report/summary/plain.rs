@@ -1,4 +1,5 @@
-//! The first sentence, for somebody who runs a database and knows no rule by its name.
+//! Writes a report's opening sentence in plain language, for database operators who do not know the
+//! names of the rules.
 
 use squall_checker::history::History;
 use squall_checker::history::operation::{Function, Operation, Outcome};
@@ -12,10 +13,10 @@ use crate::report::witness::Clash;
 use crate::report::witness::words::{self as names, duration, value};
 use crate::report::words::plural;
 
-/// What a client saw that it must never see.
+/// Describes the anomaly that a client observed.
 pub(super) fn of_witness(history: &History, witness: &Witness, clash: Option<Clash<'_>>) -> String {
     let said = || sentence(&names::of_clients(history, &witness.sentence));
-    // The operations of other objects say too little by themselves; their sentence is plain.
+    // Only registers get a custom sentence; for other objects the checker's is already plain.
     match clash.filter(|_| witness.heart.is_none()) {
         Some(clash) => of_register(history, &clash).unwrap_or_else(said),
         None => said(),
@@ -65,12 +66,13 @@ fn of_register(history: &History, clash: &Clash<'_>) -> Option<String> {
     })
 }
 
-/// `Client 3`: in a run of ours a client goes on under another number after an unknown outcome.
+/// Returns a label such as `Client 3`. It names the client rather than the process, which changes
+/// after each unknown outcome.
 fn client(history: &History, operation: &Operation) -> String {
     format!("Client {}", names::client(history, operation.process))
 }
 
-/// What a verdict means.
+/// Explains the report's verdict in plain language.
 pub(super) fn of_verdict(report: &Report, timeline: &Timeline) -> String {
     let judgement = &report.judgement;
     let Some(finding) = judgement.decisive() else { return "Nothing was checked.".to_owned() };

@@ -1,4 +1,5 @@
-//! What was asked of a run, and on how much evidence: a rule that found nothing is news, too.
+//! Builds the report's table of rules. It includes the rules that passed, with the amount of
+//! evidence for each.
 
 use serde::Serialize;
 use squall_checker::history::History;
@@ -8,18 +9,18 @@ use squall_checker::verdict::Verdict;
 use crate::report::Report;
 use crate::report::words::{count, plural};
 
-/// One row of the table of rules.
+/// One row of the report's table of rules.
 #[derive(Debug, Serialize)]
 pub(in crate::report) struct Rule {
     pub(in crate::report) name: String,
     pub(in crate::report) verdict: Verdict,
-    /// On how much it was asked, or what it found.
+    /// The rule's finding or, if it passed, how much it checked.
     pub(in crate::report) message: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(in crate::report) evidence: Vec<String>,
 }
 
-/// What the rules found, then those that hold.
+/// Returns a row for each finding, followed by rows for the implicit rules that passed.
 pub(super) fn of(history: &History, report: &Report, timeline: &Timeline) -> Vec<Rule> {
     let found = report.judgement.findings.iter().map(|finding| Rule {
         name: finding.rule.clone(),

@@ -1,4 +1,4 @@
-//! The setting that allows what was seen, and the one that forbids it.
+//! Identifies the store setting that allows an observed anomaly, and the setting that prevents it.
 
 use serde::Serialize;
 use squall_checker::history::History;
@@ -9,16 +9,17 @@ use crate::report::witness::Clash;
 use crate::systems::SystemPlan;
 use crate::systems::raft::Reads;
 
-/// Why the store may do that, and how to keep it from it.
+/// Explanation of an anomaly that the store's configuration permits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(in crate::report) struct Setting {
-    /// `R+W ≤ N (1+1 ≤ 3): a read may ask only replicas that missed the write`.
+    /// The setting that allows the anomaly and why, such as `R+W ≤ N (1+1 ≤ 3): …`.
     pub(in crate::report) allows: String,
-    /// `--r 2 --w 2`.
+    /// The setting that prevents the anomaly, such as `--r 2 --w 2`.
     pub(in crate::report) forbids: String,
 }
 
-/// Of a register that was seen to hold an old value; other violations no setting explains.
+/// Returns advice if a setting explains a stale register read. No setting explains other
+/// violations.
 pub(super) fn of(plan: &Plan, history: &History, clash: &Clash<'_>) -> Option<Setting> {
     let newer = clash.against?;
     let says = |allows: String, forbids: &str| Some(Setting { allows, forbids: forbids.into() });
@@ -35,7 +36,7 @@ pub(super) fn of(plan: &Plan, history: &History, clash: &Clash<'_>) -> Option<Se
                     &format!("--r {majority} --w {majority}"),
                 );
             }
-            // Only then may one read see what the next does not.
+            // Missing write-back explains only a conflict between two reads.
             let is_read = history.function(newer) == "read" && newer.f == Function::Read;
             (is_read && !quorum.write_back).then(|| Setting {
                 allows: "without write-back, one read can see a value that the next read misses"

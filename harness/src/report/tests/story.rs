@@ -1,13 +1,13 @@
-//! A run of two clients on five nodes, told as the lines of a history: a partition that both feel,
-//! a kill that nobody sees.
+//! A history fixture for the report tests: two clients on five nodes, a partition that affects both
+//! clients, and a kill that affects neither.
 
 use serde_json::{Value, json};
 use squall_checker::history::mark::Header;
 
-/// The partition's first success, in milliseconds after it came into force.
+/// Time from the start of the partition to the first successful operation, in milliseconds.
 pub(in crate::report) const FIRST_SUCCESS_MS: u64 = 15;
 
-/// What the load writes last to each key.
+/// The last value that the workload writes to each key.
 const LAST_VALUE: u64 = 4_880;
 
 const APPLIED_MS: u64 = 1_501;
@@ -15,12 +15,12 @@ const APPLIED_MS: u64 = 1_501;
 pub(in crate::report) struct Story {
     pub(in crate::report) header: Value,
     pub(in crate::report) end: Option<&'static str>,
-    /// Time in nanoseconds and the rest of the line.
+    /// History lines, each with its time in nanoseconds.
     lines: Vec<(u64, Value)>,
 }
 
 impl Story {
-    /// A run that is valid and proves something.
+    /// Builds a run that is valid and not vacuous.
     pub(in crate::report) fn good() -> Story {
         let header = json!({
             "squall_history": 1, "run": "20260214T093012Z-quorum-seed7", "seed": 7, "requested": ["partition", "kill"],
@@ -33,7 +33,8 @@ impl Story {
         {
             story.mark(time_ms, "harness", "phase", json!({ "name": phase }));
         }
-        // Client 1 goes on as process 4 after its timeout: three seats further.
+        // After its timeout, client 1 continues as process 4: its number plus the header's 3
+        // `seats`.
         for (process, key, from_ms, to_ms) in [
             (0, "k0", 0, 1_490),
             (1, "k1", 0, 1_490),
@@ -83,8 +84,7 @@ impl Story {
         story
     }
 
-    /// Each client works on a key of its own: a write, a read of it, each slower than the last by a
-    /// little.
+    /// Adds a write and a read of `key` every 20 ms, with latencies that cycle from 1 to 7 ms.
     fn load(&mut self, process: u64, key: &str, from_ms: u64, to_ms: u64) {
         for (place, time_ms) in (from_ms..to_ms).step_by(20).enumerate() {
             let value = json!(time_ms);
@@ -96,8 +96,8 @@ impl Story {
         }
     }
 
-    /// Client 0 is served again soon, after one refusal; client 1 only after a timeout, as process
-    /// 4.
+    /// Adds a partition. Client 0 recovers after one failure; client 1 times out and continues as
+    /// process 4.
     fn felt_partition(&mut self) {
         let shape =
             json!({"partition": {"shape": {"halves": {"order": ["n1", "n2", "n3", "n4", "n5"]}}}});
@@ -141,8 +141,7 @@ impl Story {
         }
     }
 
-    /// An operation from its invocation to its end: the value of an `ok`, the error of anything
-    /// else.
+    /// Adds an invocation and its completion. `result` is the value for `ok`, otherwise the error.
     fn operation(
         &mut self,
         time_ms: u64,
@@ -171,7 +170,7 @@ impl Story {
         ));
     }
 
-    /// Changes the value of this stage of this injection.
+    /// Applies `change` to the value of the event for `stage` of injection `id`.
     pub(in crate::report) fn change_stage(
         &mut self,
         id: u64,
@@ -185,7 +184,7 @@ impl Story {
         change(&mut line["value"]);
     }
 
-    /// Two acknowledged writes of a key, then a read of the first.
+    /// Adds two acknowledged writes of `key`, followed by a read of the first value.
     pub(in crate::report) fn stale_read(&mut self, key: &str) {
         let line =
             |process: u64, f: &str| json!({"process": process, "f": f, "key": key, "node": "n2"});
@@ -195,12 +194,11 @@ impl Story {
         self.operation(5_100, 4, &line(2, "read"), Value::Null, "ok", json!(18));
     }
 
-    /// Nothing was recorded from 2 s on.
+    /// Drops all lines from 2.1 s onwards.
     pub(in crate::report) fn storm_ends_early(&mut self) {
         self.lines.retain(|line| line.0 < 2_100_000_000);
     }
 
-    /// The lines of the history.
     pub(in crate::report) fn text(&self) -> String {
         let mut lines = self.lines.clone();
         if let Some(reason) = self.end {
@@ -209,10 +207,10 @@ impl Story {
                 json!({"type": "info", "process": "harness", "f": "end", "value": {"reason": reason}}),
             ));
         }
-        // Stable: what was told first stands first.
+        // The sort is stable, so lines with equal times stay in insertion order.
         lines.sort_by_key(|line| line.0);
-        // As a header proper: it is known by its first field, which a bare JSON object does not
-        // keep.
+        // A header is recognised by its first field. `Value` does not keep the field order, so the
+        // header is serialised through `Header`.
         let header: Header =
             serde_json::from_value(self.header.clone()).expect("the story's header is one");
         let mut text = serde_json::to_string(&header).expect("a header has string keys") + "\n";

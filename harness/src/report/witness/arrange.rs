@@ -1,9 +1,10 @@
-//! An order of a few register operations that time and the register allow: where each takes effect
-//! in the picture.
+//! Finds a linearization of a few register operations, so that the diagram can show where each
+//! takes effect.
 //!
-//! The judge's proof says that no order of the whole witness exists; a reader wants to see the
-//! order of the rest. With some thirty operations a search with memory does, and its budget keeps
-//! it from anything else: then the picture goes without points.
+//! The checker proves that the whole witness has no linearization, but a reader wants to see the
+//! order of the operations other than the failing one. For about thirty operations, a depth-first
+//! search with memoisation is enough. If it exceeds its budget, the diagram has no linearization
+//! points.
 
 use std::collections::BTreeSet;
 
@@ -11,20 +12,20 @@ use squall_checker::history::History;
 use squall_checker::history::operation::{Function, Operation, Outcome};
 use squall_checker::sorting::LightSort as _;
 
-/// What an operation does to a register, with values as canonical JSON text.
+/// The effect of an operation on a register, with values as canonical JSON text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Effect {
-    /// Saw this.
+    /// The value that was read.
     Read(String),
-    /// Wrote this.
+    /// The value that was written.
     Write(String),
-    /// Found the first and wrote the second.
+    /// A compare-and-set from the first value to the second.
     Swap(String, String),
 }
 
 impl Effect {
-    /// The effect an operation had, or might have had if its outcome is unknown; `None` if it had
-    /// none or no register knows it.
+    /// Returns the effect that an operation had, or may have had if its outcome is unknown. Returns
+    /// `None` if it had no effect or is not a register operation.
     pub(super) fn of(history: &History, operation: &Operation) -> Option<Effect> {
         let seen = || {
             operation
@@ -47,7 +48,7 @@ impl Effect {
         }
     }
 
-    /// The value it needs to find.
+    /// Returns the value that the register must hold beforehand, if any.
     pub(super) fn needs(&self) -> Option<&str> {
         match self {
             Effect::Read(value) | Effect::Swap(value, _) => Some(value),
@@ -55,7 +56,6 @@ impl Effect {
         }
     }
 
-    /// The value it leaves, if it writes.
     pub(super) fn leaves(&self) -> Option<&str> {
         match self {
             Effect::Read(_) => None,
@@ -63,7 +63,7 @@ impl Effect {
         }
     }
 
-    /// The value the register has right after it.
+    /// Returns the register's value right after the operation.
     pub(super) fn after(&self) -> &str {
         match self {
             Effect::Read(value) | Effect::Write(value) | Effect::Swap(_, value) => value,
@@ -71,29 +71,29 @@ impl Effect {
     }
 }
 
-/// `[expected, new]` of a cas.
+/// Parses the `[expected, new]` argument of a compare-and-set.
 pub(super) fn pair(json: &str) -> Option<(String, String)> {
     let [expected, new] = serde_json::from_str::<[&serde_json::value::RawValue; 2]>(json).ok()?;
     Some((expected.get().to_owned(), new.get().to_owned()))
 }
 
-/// One operation to place.
+/// A register operation to linearize.
 #[derive(Debug, Clone)]
 pub(super) struct Item {
     pub(super) effect: Effect,
     pub(super) invoked_ns: u64,
-    /// The last moment at which it can have taken effect; `None` if its outcome is unknown, and
-    /// then it need not have.
+    /// Latest time at which the operation can take effect. `None` if its outcome is unknown, in
+    /// which case it need not take effect at all.
     pub(super) returned_ns: Option<u64>,
 }
 
-/// Steps of the search. A picture's operations need some hundreds; a knot that needs more is not
-/// for the eye.
+/// Maximum number of search states. A typical diagram needs a few hundred; one that needs more than
+/// this is too tangled to read anyway.
 const STEPS_MAX: usize = 50_000;
 
-/// An order of the items that happened, and of those unknown ones that something placed needs. The
-/// register begins with a value nobody here wrote. `None` if there is no such order, or none was
-/// found within the budget.
+/// Returns a linearization of the completed items and of the indeterminate items that they depend
+/// on, as indices. The register starts with a value that no item writes. Returns `None` if there is
+/// no linearization or the budget runs out.
 pub(super) fn order(items: &[Item]) -> Option<Vec<usize>> {
     if items.len() > 64 {
         return None;
@@ -104,7 +104,7 @@ pub(super) fn order(items: &[Item]) -> Option<Vec<usize>> {
 
 struct Search<'a> {
     items: &'a [Item],
-    /// Dead ends: which items were placed, and the one whose value the register then had.
+    /// Visited states: the bit set of linearized items, and the item linearized last.
     seen: BTreeSet<(u64, Option<usize>)>,
     placed: Vec<usize>,
 }
@@ -132,7 +132,7 @@ impl Search<'_> {
                 self.items[place].invoked_ns,
             )
         });
-        // A read of the present value changes nothing: placing it at once is never worse.
+        // A read of the current value changes nothing, so linearizing it at once is never worse.
         if last.is_some()
             && next.first().is_some_and(|&first| self.items[first].effect.leaves().is_none())
         {
@@ -153,7 +153,7 @@ impl Search<'_> {
         let found = match (item.effect.needs(), last) {
             (None, _) => true,
             (Some(needed), Some(last)) => self.items[last].effect.after() == needed,
-            // What was there before: anything but what is written here.
+            // The initial value can be anything that no item writes.
             (Some(needed), None) => {
                 self.items.iter().all(|other| other.effect.leaves() != Some(needed))
             }

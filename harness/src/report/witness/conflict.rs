@@ -1,5 +1,5 @@
-//! What of a witness has no place, and the stretch of time that leaves none: worked out from its
-//! operations alone, so that every kind of certificate gets its picture.
+//! Finds the operation of a witness that cannot be linearized, and the time interval that rules it
+//! out. It uses only the witness's operations, so it works for every kind of certificate.
 
 use squall_checker::history::History;
 use squall_checker::history::operation::{Operation, Outcome};
@@ -9,21 +9,21 @@ use squall_checker::sorting::LightSort as _;
 use super::arrange::{Effect, Item, order};
 use super::words::{duration, value};
 
-/// The heart of the picture; places are those of the operations it was asked about.
+/// The reason why a witness is not linearizable. Indices refer to the witness's operations.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Conflict {
-    /// The operation without which the others have an order.
+    /// Index of the operation whose removal makes the others linearizable.
     pub(super) impossible: usize,
-    /// Why, in the fewest words.
+    /// A short explanation, shown in the diagram.
     pub(super) sentence: String,
-    /// The operation whose value should have been seen instead, if it is known.
+    /// Index of the operation whose value should have been observed instead, if it is known.
     pub(super) against: Option<usize>,
-    /// From the end of one operation to the begin of another, in nanoseconds, if that is what
-    /// forbids it.
+    /// The gap from one operation's completion to another's invocation, if that order is the cause.
     pub(super) zone_ns: Option<(u64, u64)>,
 }
 
-/// The conflict as the judge tells it; `None` if its operation is not drawn.
+/// Builds the conflict from the checker's own explanation. Returns `None` if the failing operation
+/// is not among `operations`.
 pub(super) fn told(heart: &Heart, operations: &[&Operation]) -> Option<Conflict> {
     let impossible =
         operations.iter().position(|operation| operation.invoke_line() == heart.line)?;
@@ -37,7 +37,7 @@ pub(super) fn told(heart: &Heart, operations: &[&Operation]) -> Option<Conflict>
     Some(Conflict { impossible, sentence, against: None, zone_ns })
 }
 
-/// The conflict of a witness's operations; `None` if leaving out a single read does not end it.
+/// Finds the read whose removal makes `operations` linearizable, trying the latest first.
 pub(super) fn conflict(history: &History, operations: &[&Operation]) -> Option<Conflict> {
     let effects: Vec<Option<Effect>> =
         operations.iter().map(|operation| Effect::of(history, operation)).collect();
@@ -103,8 +103,8 @@ fn explain(
         let sentence = format!("not written until {} later", duration(begin_ns - end_ns));
         return conflict(sentence, Some((end_ns, begin_ns)));
     }
-    // Whatever stands after the value's write and ended before the read began had replaced the
-    // value.
+    // A completed operation that is linearized after the value's write, and that ended before the
+    // read was invoked, shows that the value had been overwritten.
     let written = order.iter().position(|&place| of_seen(place)).map_or(0, |position| position + 1);
     let replaced = order[written..].iter().copied().filter(|&place| {
         let other = effects[place].as_ref().is_some_and(|effect| effect.after() != seen);

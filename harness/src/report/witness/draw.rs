@@ -1,4 +1,4 @@
-//! The picture itself: from measures to marks.
+//! Draws a laid-out witness diagram as SVG.
 
 use std::collections::BTreeSet;
 
@@ -15,12 +15,13 @@ use crate::report::svg::{CHAR_PX, Drawing, SMALL_PX, circle, line, n, path, rect
 use crate::report::tokens::fault_token;
 use crate::report::words::plural;
 
-/// Top and height of the ribbon.
+/// Top and height of the ribbon, the strip above the rows that shows the register's value over
+/// time.
 const RIBBON_PX: (f64, f64) = (8.0, 22.0);
-/// Least distance of two times below the axis.
+/// Minimum distance between two time labels on the axis.
 const TIMES_APART_PX: f64 = 72.0;
 
-/// The picture; `name` says what it shows to who cannot see it.
+/// Draws the witness diagram. `name` is its accessible name, for screen readers.
 pub(super) fn drawing(scene: &Scene<'_>, layout: &Layout, name: String) -> Drawing {
     let canvas = Canvas { scene, layout };
     let marks = html! {
@@ -45,7 +46,7 @@ struct Canvas<'a> {
 }
 
 impl Canvas<'_> {
-    /// A bar above the rows, and its shade behind them.
+    /// Draws each fault as a bar above the rows and a tint behind them.
     fn faults(&self) -> Markup {
         let right = self.layout.span().1;
         let bar = |(lane, fault): (usize, &Fault)| {
@@ -64,13 +65,13 @@ impl Canvas<'_> {
         html! { @for fault in self.scene.faults.iter().enumerate() { (bar(fault)) } }
     }
 
-    /// Their names, on plates: ties pass here.
+    /// Draws the fault labels on opaque backgrounds, because connector lines pass through them.
     fn fault_names(&self) -> Markup {
         let (left, right) = self.layout.span();
         let name = |(lane, fault): (usize, &Fault)| {
             let y = FAULTS_PX + LANE_PX * lane as f64 + 15.5;
             let width = columns(&fault.label) * SMALL_PX;
-            // Beside the bar's begin, or as far right as it still fits.
+            // Place the label at the start of the bar, or further left if it would not fit.
             let x = (self.fault_begin(fault) + 4.0).min(right - width).max(left);
             let class = format!("tiny {}", fault_token(&fault.kind));
             html! {
@@ -116,7 +117,7 @@ impl Canvas<'_> {
         Some((self.layout.x(from_ns), self.layout.x(to_ns)))
     }
 
-    /// Two zigzags through all rows where more time passed, or more was done, than is drawn.
+    /// Draws a pair of zigzags through all rows wherever time or operations are omitted.
     fn breaks(&self) -> Markup {
         let (top, bottom) = (self.layout.top - 2.0, self.layout.bottom);
         html! {
@@ -127,7 +128,8 @@ impl Canvas<'_> {
         }
     }
 
-    /// From each point up to the ribbon; drawn under the boxes, so that no text is crossed.
+    /// Connects each linearization point to the ribbon. Drawn below the boxes so as not to cross
+    /// text.
     fn ties(&self) -> Markup {
         let bottom = RIBBON_PX.0 + RIBBON_PX.1;
         html! {
@@ -153,7 +155,8 @@ impl Canvas<'_> {
         self.layout.y(self.scene.shown[place].row) - BOX_PX / 2.0
     }
 
-    /// Places in the scene with the x at which they take effect.
+    /// Returns the index of each linearized operation and the x coordinate of its linearization
+    /// point.
     fn placed(&self) -> impl Iterator<Item = (usize, f64)> {
         self.scene.order.iter().copied().zip(self.layout.points.iter().copied())
     }
@@ -162,7 +165,7 @@ impl Canvas<'_> {
         let shown = &self.scene.shown[place];
         let (x0, x1) = self.layout.edges(self.scene, place);
         let y = self.layout.y(shown.row);
-        // An instant is still seen.
+        // Keep an instantaneous operation visible.
         let width = (x1 - x0).max(3.0);
         let is_open = shown.operation.outcome == Outcome::Unknown;
         let (class, char_px, inset) = match shown.part {
@@ -182,7 +185,7 @@ impl Canvas<'_> {
         }
     }
 
-    /// The cross, and why there is no place.
+    /// Marks the operation that cannot be linearized with a cross and the reason.
     fn verdict(&self) -> Markup {
         let Some(conflict) = &self.scene.conflict else { return html! {} };
         let (bad, sentence) = (conflict.impossible, conflict.sentence.as_str());
@@ -208,14 +211,14 @@ impl Canvas<'_> {
         let left = (z0 + z1 - width) / 2.0 - 2.0;
         html! {
             (path(&cross, "cross"))
-            // On a plate, since ties of rows below pass here.
+            // The text needs an opaque background, because connectors from lower rows pass here.
             (rect(left, baseline - 11.0, width + 4.0, 14.5, "plate"))
             (text((z0 + z1) / 2.0, baseline, "middle", "wrong", sentence))
             @if is_free { (double_arrow(z0 + 3.0, z1 - 3.0, y + 7.0)) }
         }
     }
 
-    /// What the register held between the points.
+    /// Draws the strip that shows the register's value between linearization points.
     fn ribbon(&self) -> Markup {
         let (left, right) = self.layout.span();
         let (top, height) = RIBBON_PX;
@@ -225,7 +228,7 @@ impl Canvas<'_> {
             if shown.writes {
                 states.push((x, shown));
             } else if states.is_empty() {
-                // A read before any write shows what was there before.
+                // A read before any write shows the initial value.
                 states.push((left - 8.0, shown));
             }
         }
@@ -271,8 +274,8 @@ impl Canvas<'_> {
         }
     }
 
-    /// The moments that carry the proof, those of the zone first; each where it does not touch
-    /// another.
+    /// Labels the times of the witness's operations where they fit, starting with the conflict's
+    /// gap.
     fn times(&self, y: f64) -> Markup {
         let conflict = self.scene.conflict.as_ref();
         let mut wanted: Vec<u64> = conflict
@@ -301,7 +304,7 @@ impl Canvas<'_> {
     }
 
     fn left_out(&self, y: f64) -> Markup {
-        // A label that would touch the one before goes on the second line.
+        // A label that would overlap the previous one goes on the second line.
         let mut ends = [f64::MIN; 2];
         let place = |stretch: &Break| {
             let mut label = duration(stretch.time_ns);
@@ -353,7 +356,7 @@ fn box_class(shown: &Shown<'_>) -> &'static str {
     }
 }
 
-/// What a pointer at rest on a box shows.
+/// Returns the tooltip of an operation's box.
 fn title(history: &History, shown: &Shown<'_>, row: &str) -> String {
     let operation = shown.operation;
     let returned = operation.returned_ns().map_or_else(

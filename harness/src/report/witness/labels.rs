@@ -1,4 +1,4 @@
-//! What stands in a box: what an operation did and saw, as short as can be.
+//! Builds the short labels that describe operations and their results in the witness diagram.
 
 use squall_checker::history::History;
 use squall_checker::history::operation::{Function, Operation, Outcome};
@@ -8,10 +8,10 @@ use super::arrange::pair;
 use super::scene::Part;
 use super::words::value;
 
-/// Most parts of a transaction that a box names.
+/// Maximum number of a transaction's micro-operations that a label lists.
 const PARTS_MAX: usize = 4;
 
-/// An operation of a register.
+/// Returns the label of a register operation, such as `cas 1→2`.
 pub(super) fn label(history: &History, operation: &Operation, part: Part) -> String {
     let argument = || value(&history.value(operation.argument));
     let text = match operation.f {
@@ -34,7 +34,8 @@ pub(super) fn label(history: &History, operation: &Operation, part: Part) -> Str
     }
 }
 
-/// An operation of any other object; `seen` is what the witness keeps of what it saw.
+/// Returns the label of an operation on any object other than a register. `result` overrides the
+/// history's value with the one that the witness kept.
 pub(super) fn general(history: &History, operation: &Operation, seen: Option<&str>) -> String {
     let f = value(history.function(operation));
     let asked = history.value(operation.argument);
@@ -69,12 +70,12 @@ pub(super) fn general(history: &History, operation: &Operation, seen: Option<&st
     }
 }
 
-/// Whether an operation returned a number or an object, such as a counter's sum or a lock's token.
+/// Returns whether a result is a number or an object, such as a counter's sum or a lock's token.
 fn is_answer(seen: &str) -> bool {
     seen.starts_with(|first: char| first.is_ascii_digit() || matches!(first, '-' | '{'))
 }
 
-/// The value it saw or was about.
+/// Returns the operation's untruncated result or, if that is null, its argument.
 pub(super) fn full(history: &History, operation: &Operation, seen: Option<&str>) -> Option<String> {
     let seen = seen
         .map(str::to_owned)
@@ -89,7 +90,7 @@ fn observed(history: &History, operation: &Operation) -> Option<String> {
     operation.observed().map(|seen| history.value(seen).into_owned())
 }
 
-/// `r x 1, w y 2`.
+/// Formats a transaction's micro-operations, such as `r x 1, w y 2`.
 fn transaction(json: &str) -> String {
     let Some(parts) = Value::of_json(json).items() else {
         return value(json);

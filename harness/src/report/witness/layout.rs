@@ -1,4 +1,5 @@
-//! Where everything goes: time to x, rows to y, and a point for each operation that takes effect.
+//! Lays out the witness diagram: times on the x axis, rows on the y axis, and a linearization point
+//! for each operation that takes effect.
 
 use std::collections::BTreeMap;
 
@@ -9,57 +10,57 @@ use super::words::{columns, value};
 use crate::report::svg::{CHAR_PX, SMALL_PX};
 use crate::report::timeline::{Axis, Span, compress};
 
-/// Height of a row and of the box in it.
+/// Height of a client's row.
 pub(super) const ROW_PX: f64 = 48.0;
-/// See [`ROW_PX`].
+/// Height of an operation's box.
 pub(super) const BOX_PX: f64 = 30.0;
-/// Top of the bars of faults, and the height of each with its name.
+/// Top of the first fault bar.
 pub(super) const FAULTS_PX: f64 = 40.0;
-/// See [`FAULTS_PX`].
+/// Height of a fault bar with its label.
 pub(super) const LANE_PX: f64 = 20.0;
-/// Between the gutter and the first moment, and after the last.
+/// Margin between the row labels and the first event, and after the last event.
 const MARGIN_PX: f64 = 12.0;
-/// What fits a page on a screen of 1440 px at nine tenths of its size; a picture with less context
-/// is better than one to be scrolled.
+/// Widest diagram that fits a 1440 px screen at 90 % scale. Less context is better than scrolling.
 const WIDTH_MAX_PX: f64 = 1420.0;
-/// A pause that is marked as left out.
+/// Gaps between events that are longer than this are marked as omitted time.
 const PAUSE_NS: u64 = 1_000_000_000;
-/// Marks of what is left out, at most.
+/// Maximum number of axis breaks.
 const BREAKS_MAX: usize = 4;
 
-/// A stretch that stands for more than it shows.
+/// A break in the time axis, where time or operations are omitted.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Break {
-    /// Its middle.
+    /// X coordinate of the break's centre.
     pub(super) x: f64,
-    /// How long it is.
+    /// Duration of the omitted interval.
     pub(super) time_ns: u64,
-    /// Operations of the key that began in it and are not drawn.
+    /// Number of operations on the key that were invoked in the interval and are not drawn.
     pub(super) hidden: u64,
 }
 
-/// The measures of one picture, in pixels.
+/// Positions of all elements of a witness diagram, in pixels.
 #[derive(Debug)]
 pub(super) struct Layout {
     axis: Axis,
-    /// The last moment, a step after all others: where open operations end.
+    /// A time just after all events, at which the boxes of indeterminate operations end.
     end_ns: u64,
-    /// Where time begins.
+    /// X coordinate of the start of the time axis.
     left: f64,
     /// Top of the first row.
     pub(super) top: f64,
     pub(super) width: f64,
     pub(super) height: f64,
-    /// Below the last row.
+    /// Y coordinate of the lower edge of the last row.
     pub(super) bottom: f64,
-    /// One per operation in [`Scene::order`]; empty if they cannot be told apart.
+    /// X coordinate of each linearization point in [`DiagramContent::order`]; empty if they do not
+    /// fit.
     pub(super) points: Vec<f64>,
     pub(super) breaks: Vec<Break>,
-    /// Operations of the key that are not drawn, in all.
+    /// Total number of operations on the key that are in the shown interval but are not drawn.
     pub(super) hidden: u64,
 }
 
-/// The scene with as much context as there is room for.
+/// Selects as many context operations as fit the maximum width, and lays out the diagram.
 pub(super) fn fit<'a>(candidates: &Candidates<'a>) -> (Scene<'a>, Layout) {
     for n_context in (1..=candidates.n_context()).rev() {
         let scene = candidates.scene(n_context);
@@ -73,7 +74,7 @@ pub(super) fn fit<'a>(candidates: &Candidates<'a>) -> (Scene<'a>, Layout) {
     (scene, layout)
 }
 
-/// All moments of the scene, and whether they belong to what is proved.
+/// Returns all event times in the diagram, each with whether it belongs to the witness.
 fn moments(scene: &Scene<'_>) -> BTreeMap<u64, bool> {
     let mut moments: BTreeMap<u64, bool> = [(end_ns(scene), false)].into();
     for shown in &scene.shown {
@@ -94,7 +95,7 @@ fn moments(scene: &Scene<'_>) -> BTreeMap<u64, bool> {
 }
 
 fn end_ns(scene: &Scene<'_>) -> u64 {
-    // Some room behind the last event, for what stays open.
+    // Leave room after the last event for indeterminate operations.
     scene.to_ns.saturating_add(1_000_000)
 }
 
@@ -122,7 +123,7 @@ fn gutter(scene: &Scene<'_>) -> f64 {
     names.fold(columns(&ribbon_name(scene)) * CHAR_PX, f64::max) + 32.0
 }
 
-/// What stands before the ribbon.
+/// Returns the label to the left of the value ribbon.
 pub(super) fn ribbon_name(scene: &Scene<'_>) -> String {
     if scene.has_value { format!("value of {}", scene.key) } else { scene.key.clone() }
 }
@@ -162,8 +163,7 @@ impl Layout {
             .collect();
         let top = FAULTS_PX + 4.0 + LANE_PX * scene.faults.len() as f64;
         let bottom = top + ROW_PX * scene.rows.len() as f64 + 4.0;
-        // Below the last row: the axis with its times, up to two lines about what is left out, a
-        // note.
+        // The footer holds the time axis, up to two lines of break labels, and a note.
         let foot = 32.0
             + 16.0 * breaks.len().min(2) as f64
             + if scene.is_witness_alone() { 20.0 } else { 0.0 };
@@ -183,34 +183,33 @@ impl Layout {
         layout
     }
 
-    /// The x of a moment.
     pub(super) fn x(&self, time_ns: u64) -> f64 {
         self.left + self.axis.x(time_ns)
     }
 
-    /// Where time begins and where it ends.
+    /// Returns the x coordinates of the start and end of the time axis.
     pub(super) fn span(&self) -> (f64, f64) {
         (self.left, self.x(self.end_ns) + MARGIN_PX / 2.0)
     }
 
-    /// The middle of a row.
+    /// Returns the y coordinate of a row's centre.
     pub(super) fn y(&self, row: usize) -> f64 {
         self.top + ROW_PX * (row as f64 + 0.5)
     }
 
-    /// From where to where the box of an operation reaches.
+    /// Returns the left and right x coordinates of an operation's box.
     pub(super) fn edges(&self, scene: &Scene<'_>, place: usize) -> (f64, f64) {
         let operation = scene.shown[place].operation;
         let end = operation.returned_ns().map_or(self.span().1, |returned_ns| self.x(returned_ns));
         (self.x(operation.invoked_ns), end)
     }
 
-    /// A point within each box, in the order of effect, each right of the one before by as much as
-    /// there is room for.
+    /// Chooses a linearization point inside each box, in linearization order and as well spaced as
+    /// possible.
     fn place_points(&self, scene: &Scene<'_>) -> Vec<f64> {
         let edges: Vec<(f64, f64)> =
             scene.order.iter().map(|&place| self.edges(scene, place)).collect();
-        // Best if what a write leaves can be read on the ribbon.
+        // Prefer gaps that are wide enough to show each written value on the ribbon.
         let room = |&place: &usize| {
             let shown = &scene.shown[place];
             let label = shown
@@ -229,8 +228,8 @@ impl Layout {
     }
 }
 
-/// One point per interval, each right of the one before by at least that one's gap, as near to the
-/// middles as that allows.
+/// Chooses one point per interval, as near its centre as possible, with point `i + 1` at least
+/// `gaps[i]` to the right of point `i`. Returns `None` if that is impossible.
 fn spread(edges: &[(f64, f64)], gaps: &[f64]) -> Option<Vec<f64>> {
     // A point on the very edge of a box looks as if it were outside.
     let inset = |place: usize| {

@@ -1,10 +1,13 @@
-//! A violation as a picture: history and witness in, `witness.svg` and `witness.html` out.
+//! Draws a witness as a diagram, for `witness.svg` and `witness.html`.
 //!
-//! A pure function: no clock, no file, no font. What it draws is bounded (some twenty operations
-//! beside the witness, twelve rows), so that its size does not depend on the history's. [`scene`]
-//! chooses, [`arrange`] and [`conflict`] explain, [`layout`] measures, [`draw`] draws, [`page`]
-//! tells. It asks the witness which operations it is made of, and of what is no register what its
-//! heart is: whatever proved it gets its picture.
+//! Rendering is a pure function that uses no clock, file or font. The diagram shows at most about
+//! twenty operations besides the witness, in twelve rows, so its size does not depend on the
+//! history's. [`content`] selects the operations, [`linearize`] and [`conflict`] explain the
+//! violation, [`layout`] positions everything, [`draw`] produces the SVG, and [`page`] adds the
+//! text.
+//!
+//! Only the witness's operations are needed, plus the failing operation for objects other than
+//! registers, so this works for a witness from any algorithm.
 
 mod arrange;
 mod conflict;
@@ -29,7 +32,7 @@ use super::page::{Exhibit, crumb};
 use super::words::plural;
 
 impl Picture {
-    /// Draws a witness of this history; `None` if its operations are not in it.
+    /// Draws `witness`. Returns `None` if its operations are not in `history`.
     pub fn of(history: &History, witness: &Witness) -> Option<Picture> {
         let operations = plural(history.operations.len() as u64, "operation");
         let run = history.header.as_ref().map(|header| crumb(header, &[operations]));
@@ -37,7 +40,7 @@ impl Picture {
     }
 }
 
-/// What an operation did and saw: `write 7`, `read → 7`.
+/// Describes an operation and its result, such as `write 7` or `read → 7`.
 pub(super) fn told(history: &History, operation: &Operation) -> String {
     match operation.f {
         Function::Other(_) => labels::general(history, operation, None),
@@ -45,17 +48,18 @@ pub(super) fn told(history: &History, operation: &Operation) -> String {
     }
 }
 
-/// The operation of a witness that has no place among the others.
+/// The operation of a witness that cannot be linearized, and the operation that it contradicts.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Clash<'a> {
     pub(super) impossible: &'a Operation,
-    /// The operation whose value should have been seen instead, if it is known.
+    /// The operation whose value should have been observed instead, if it is known.
     pub(super) against: Option<&'a Operation>,
-    /// From the first event that contradicts to the last, in nanoseconds.
+    /// Times of the first and the last of the contradicting events.
     pub(super) span_ns: (u64, u64),
 }
 
-/// The heart of a witness; `None` if leaving out a single operation does not mend it.
+/// Finds the witness's failing operation. Returns `None` if no single removal makes it
+/// linearizable.
 pub(super) fn clash<'a>(history: &'a History, witness: &Witness) -> Option<Clash<'a>> {
     let (proof, conflict) = scene::proof(history, witness)?;
     let conflict = conflict?;
@@ -69,8 +73,8 @@ pub(super) fn clash<'a>(history: &'a History, witness: &Witness) -> Option<Clash
     })
 }
 
-/// A witness of this history with all that is said about it; `None` if its operations are not in
-/// the history.
+/// Builds the diagram of a witness with its explanation. Returns `None` if its operations are not
+/// in `history`.
 pub(super) fn exhibit(history: &History, witness: &Witness) -> Option<Exhibit> {
     let candidates = Candidates::of(history, witness)?;
     let (scene, layout) = layout::fit(&candidates);

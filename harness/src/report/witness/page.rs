@@ -1,4 +1,5 @@
-//! What belongs to the picture: the sentences, what its signs mean, and the operations as a table.
+//! Builds the text that accompanies the witness diagram: the explanation, the legend and a table of
+//! the operations.
 
 use maud::{Markup, html};
 use squall_checker::history::History;
@@ -14,7 +15,7 @@ use crate::report::page::{Exhibit, cells, legend, sentence, table};
 use crate::report::svg::Drawing;
 use crate::report::words::{count, plural};
 
-/// The picture with all of it.
+/// Combines the diagram with its explanation, legend and operations table.
 pub(super) fn exhibit(
     history: &History,
     witness: &Witness,

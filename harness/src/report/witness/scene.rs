@@ -1,5 +1,5 @@
-//! What the picture shows: the witness, the operations of its key around it, the faults that were
-//! in force, and what is left out.
+//! Selects the content of a witness diagram: the witness's operations, nearby operations on the
+//! same key, and the active faults. It also counts the operations that are omitted.
 
 use std::collections::BTreeMap;
 
@@ -15,80 +15,79 @@ use super::labels::{full, general, label};
 use super::words::{client, long, value};
 use crate::report::numbers_text;
 
-/// Operations around the witness, at most: what an eye takes in.
+/// Maximum number of context operations; more would be hard to read.
 const CONTEXT_MAX: usize = 20;
-/// Rows, at most.
+/// Number of rows beyond which no context operations of further clients are added.
 const ROWS_MAX: usize = 12;
-/// Operations of a witness that are drawn; `witness.txt` has all.
+/// Maximum number of witness operations drawn. `witness.txt` lists all of them.
 const PROOF_MAX: usize = 20;
-/// Faults that are drawn.
+/// Maximum number of faults drawn.
 const FAULTS_MAX: usize = 4;
 
-/// Why an operation is in the picture.
+/// The reason why an operation is in the diagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Part {
-    /// The witness.
+    /// An operation of the witness.
     Proof,
-    /// The operation of the witness that has no place.
+    /// The operation of the witness that cannot be linearized.
     Impossible,
-    /// What else clients did to the key at that time.
+    /// Another operation on the same key at about the same time.
     Context,
 }
 
-/// One box.
+/// An operation as a box in the diagram.
 #[derive(Debug, Clone)]
 pub(super) struct Shown<'a> {
     pub(super) operation: &'a Operation,
     pub(super) part: Part,
-    /// Its row, counted from 0.
+    /// Zero-based index of the box's row.
     pub(super) row: usize,
-    /// What stands in the box.
+    /// The text inside the box.
     pub(super) label: String,
-    /// The value the register has after it.
+    /// The register's value after the operation.
     pub(super) after: Option<String>,
-    /// The value it is about, with all its characters.
+    /// The operation's untruncated value, for the tooltip and the table.
     pub(super) full: Option<String>,
-    /// Whether it writes.
     pub(super) writes: bool,
 }
 
-/// One fault in force.
+/// A fault that was active during the interval that the diagram shows.
 #[derive(Debug, Clone)]
 pub(super) struct Fault {
-    /// Its kind, which decides the colour.
+    /// The fault kind, which determines the colour.
     pub(super) kind: String,
     pub(super) label: String,
     pub(super) from_ns: u64,
-    /// `None`: to the end of the recording.
+    /// `None` if the fault lasted until the end of the history.
     pub(super) to_ns: Option<u64>,
 }
 
-/// Everything the picture is drawn from.
+/// Everything that a witness diagram shows.
 #[derive(Debug, Clone)]
 pub(super) struct Scene<'a> {
-    /// What is shown, for its own words of times and processes.
+    /// Used to format times and process names in the history's own notation.
     pub(super) history: &'a History,
-    /// `k3`, or `the register`; `queue q`.
+    /// Name of the object, such as `k3`, `the register` or `queue q`.
     pub(super) key: String,
-    /// Whether the ribbon shows what it holds: of a register, one value.
+    /// Whether the ribbon shows the object's value, which is the case only for a register.
     pub(super) has_value: bool,
     /// Row names, in the order of their first operation.
     pub(super) rows: Vec<String>,
     pub(super) shown: Vec<Shown<'a>>,
-    /// Places in `shown`, in the order in which they take effect; empty if none was found.
+    /// Indices into `boxes` in linearization order; empty if no order was found.
     pub(super) order: Vec<usize>,
-    /// Whether the order covers the context too.
+    /// Whether `order` also covers the context operations.
     pub(super) orders_context: bool,
-    /// [`Conflict::impossible`] is a place in `shown`.
+    /// Here, [`WitnessConflict::impossible`] is an index into `boxes`.
     pub(super) conflict: Option<Conflict>,
     pub(super) faults: Vec<Fault>,
-    /// First and last moment of the operations.
+    /// Time of the first event of the operations; `to_ns` is that of the last.
     pub(super) from_ns: u64,
     pub(super) to_ns: u64,
 }
 
 impl Scene<'_> {
-    /// Whether the order is only that of the witness, although there is context.
+    /// Returns whether the diagram has context operations that the linearization does not cover.
     pub(super) fn is_witness_alone(&self) -> bool {
         !self.order.is_empty()
             && !self.orders_context
@@ -96,8 +95,8 @@ impl Scene<'_> {
     }
 }
 
-/// The witness with its candidates for context, nearest first; [`Candidates::scene`] takes as many
-/// as there is room for.
+/// A witness and its possible context operations, nearest first. [`DiagramCandidates::select`]
+/// takes a given number of them.
 pub(super) struct Candidates<'a> {
     history: &'a History,
     witness: &'a Witness,
@@ -108,14 +107,13 @@ pub(super) struct Candidates<'a> {
 }
 
 impl<'a> Candidates<'a> {
-    /// One pass over the history; `None` if the witness is not of this history.
+    /// Collects the candidates in one pass. Returns `None` if the witness is not from `history`.
     pub(super) fn of(history: &'a History, witness: &'a Witness) -> Option<Candidates<'a>> {
         let (proof, conflict) = proof(history, witness)?;
         let key = proof.first()?.key;
         let focus_ns = focus_ns(&proof, conflict.as_ref());
         let lines: Vec<u64> = proof.iter().map(|operation| operation.invoke_line()).collect();
-        // The best so far, nearest last to go; ties by line, so that the choice is the same
-        // everywhere.
+        // Keep the nearest operations so far. Ties are broken by history line, for determinism.
         let mut nearest: BTreeMap<(u64, u64), &Operation> = BTreeMap::new();
         for operation in &history.operations {
             if operation.key != key
@@ -145,12 +143,12 @@ impl<'a> Candidates<'a> {
         })
     }
 
-    /// How many operations of context there are.
+    /// Returns the number of available context operations.
     pub(super) fn n_context(&self) -> usize {
         self.context.len()
     }
 
-    /// The scene with at most this much context.
+    /// Builds the diagram's content with at most `n_context` context operations.
     pub(super) fn scene(&self, n_context: usize) -> Scene<'a> {
         let (shown, rows) = self.shown(n_context);
         let from_ns = shown.iter().map(|shown| shown.operation.invoked_ns).min().unwrap_or(0);
@@ -250,7 +248,7 @@ impl<'a> Candidates<'a> {
         (shown, rows)
     }
 
-    /// What the witness keeps of what an operation saw.
+    /// Returns the result of `operation` as the witness recorded it, if it succeeded.
     fn seen_by(&self, operation: &Operation) -> Option<&str> {
         let line = operation.invoke_line();
         let of_witness =
@@ -258,8 +256,8 @@ impl<'a> Candidates<'a> {
         of_witness.filter(|of| of.outcome == Outcome::Ok).map(|of| of.value.as_str())
     }
 
-    /// An order of everything shown but the impossible operation; where the context has none, of
-    /// the witness alone.
+    /// Linearizes all boxes but the failing one or, if that fails, only those of the witness. The
+    /// flag says whether the context is included.
     fn order(&self, shown: &[Shown<'_>]) -> (Vec<usize>, bool) {
         if self.conflict.is_none() || self.witness.heart.is_some() {
             return (Vec::new(), false);
@@ -291,8 +289,8 @@ impl<'a> Candidates<'a> {
         }
     }
 
-    /// How many operations of the key are not in the scene, by the step between two of these
-    /// ordered moments in which they were invoked.
+    /// Counts the operations on the key that the diagram omits, by the index of the interval
+    /// between consecutive `times_ns` in which they were invoked.
     pub(super) fn hidden(&self, scene: &Scene<'_>, times_ns: &[u64]) -> BTreeMap<usize, u64> {
         let key = self.proof.first().and_then(|operation| operation.key);
         let mut lines: Vec<u64> =
@@ -321,8 +319,8 @@ impl<'a> Candidates<'a> {
     }
 }
 
-/// The operations of a witness that are drawn, and what of them has no place; `None` if they are
-/// not of this history.
+/// Returns the witness operations to draw and their conflict, or `None` if they are not in
+/// `history`.
 pub(super) fn proof<'a>(
     history: &'a History,
     witness: &Witness,
@@ -334,7 +332,7 @@ pub(super) fn proof<'a>(
     let proof: Vec<&Operation> = witness
         .operations
         .iter()
-        // What stands for many is told in the text alone.
+        // An entry that folds many operations appears only in the text.
         .filter(|operation| operation.folded == 0)
         .take(PROOF_MAX)
         .map(|operation| at_line(operation.invoke_line))
@@ -346,7 +344,7 @@ pub(super) fn proof<'a>(
     Some((proof, conflict))
 }
 
-/// Where the eye shall rest: the zone with the impossible operation, or the whole witness.
+/// Returns the interval of interest: the conflict and its failing operation, or the whole witness.
 fn focus_ns(proof: &[&Operation], conflict: Option<&Conflict>) -> (u64, u64) {
     let end_ns = |operation: &Operation| operation.returned_ns().unwrap_or(operation.invoked_ns);
     match conflict {
@@ -362,14 +360,14 @@ fn focus_ns(proof: &[&Operation], conflict: Option<&Conflict>) -> (u64, u64) {
     }
 }
 
-/// How far an operation is from the focus. An open one counts from its begin: it is near for ever,
-/// and there may be thousands.
+/// Returns an operation's distance from the focus interval. An indeterminate operation counts only
+/// at its invocation; otherwise thousands of them would overlap every later interval.
 fn distance_ns(operation: &Operation, (from_ns, to_ns): (u64, u64)) -> u64 {
     let end_ns = operation.returned_ns().unwrap_or(operation.invoked_ns);
     from_ns.saturating_sub(end_ns).max(operation.invoked_ns.saturating_sub(to_ns))
 }
 
-/// `client 31 at n2`; the node only if all its operations here went there.
+/// Returns a label such as `client 31 at n2`. The node is named only if the row uses no other.
 fn row_name(history: &History, process: u64, row: usize, shown: &[Shown<'_>]) -> String {
     let client = client(history, process);
     let mut nodes =
@@ -382,8 +380,8 @@ fn row_name(history: &History, process: u64, row: usize, shown: &[Shown<'_>]) ->
     }
 }
 
-/// The faults that were in force at some moment between the two; those that began last are nearest
-/// to what happened.
+/// Returns the faults active within `from_ns..=to_ns`. Of too many, it keeps those that started
+/// last.
 fn faults(timeline: &Timeline, from_ns: u64, to_ns: u64) -> Vec<Fault> {
     let of = |injection: &Injection| {
         let began_ns = injection.applied_ns.filter(|_| injection.skipped.is_none())?;

@@ -1,4 +1,4 @@
-//! The picture, as a reader and as an attacker sees it.
+//! Tests of the witness picture for registers, including histories with hostile text.
 
 mod models;
 mod story;
@@ -30,14 +30,13 @@ fn picture(story: &Story) -> Picture {
     picture
 }
 
-/// What is between the marks, without style and head, for snapshots that a change of colour leaves
-/// alone.
+/// Returns the SVG up to its `<style>` element, so that colour changes do not affect snapshots.
 fn drawn(story: &Story) -> String {
     let svg = picture(story).svg;
     svg[..svg.find("<style>").expect("the picture has its style")].to_owned()
 }
 
-/// Every tag is closed by its own, and nothing but tags begins with `<`.
+/// Asserts that all tags are properly nested and closed, and that `<` only ever starts a tag.
 fn assert_well_formed(markup: &str) {
     let mut open: Vec<&str> = Vec::new();
     for piece in markup.split('<').skip(1) {

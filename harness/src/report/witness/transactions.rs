@@ -1,11 +1,12 @@
-//! The transactions that break an isolation level, as the files of a run.
+//! Produces the witness files for transactions that violate an isolation level.
 
 use squall_checker::judge::Judgement;
 use squall_checker::verdict::Verdict;
 
 use crate::report::words::{plural, shown};
 
-/// `witness.txt` and `witness.jsonl`, if transactions are what makes a run invalid.
+/// Returns the contents of `witness.txt` and `witness.jsonl` if an isolation violation makes the
+/// run invalid.
 pub(in crate::report) fn files(judgement: &Judgement) -> Option<(String, String)> {
     let levels = judgement.levels.as_ref().filter(|_| judgement.verdict == Verdict::Invalid)?;
     let violation = levels.decisive()?;

@@ -1,17 +1,17 @@
-//! How the picture names values, durations and moments: short, since every character costs room.
+//! Formats values, client names and durations compactly, for diagrams in which space is scarce.
 
 use squall_checker::escape::visible;
 use squall_checker::history::History;
 
 use crate::report::axis::rows::seats;
 
-/// Longest value within the picture, in characters.
+/// Maximum length of a value in a diagram, in characters.
 const VALUE_CHARS_MAX: usize = 16;
-/// Longest value, name or key anywhere on the page, in characters.
+/// Maximum length of a value, name or key elsewhere on the page, in characters.
 pub(in crate::report) const LONG_CHARS_MAX: usize = 64;
 
-/// A value or a key within the picture: its two ends if it is long, since long values often differ
-/// only in the last.
+/// Escapes and shortens a value or key for a diagram. Both ends are kept, because long values often
+/// differ only at the end.
 pub(in crate::report) fn value(text: &str) -> String {
     let text = visible(text, usize::MAX);
     let count = text.chars().count();
@@ -23,7 +23,7 @@ pub(in crate::report) fn value(text: &str) -> String {
     format!("{head}…{tail}")
 }
 
-/// A value or a name where there is room: cut with its length.
+/// Truncates a long value or name for use outside a diagram, appending its full length.
 pub(in crate::report) fn long(text: &str) -> String {
     match text.chars().count() {
         count if count <= LONG_CHARS_MAX => text.to_owned(),
@@ -34,14 +34,14 @@ pub(in crate::report) fn long(text: &str) -> String {
     }
 }
 
-/// The client behind a process: in a run of ours it goes on under another number after an unknown
-/// outcome.
+/// Returns the name of the client behind `process`. In a Squall run, a client gets a new process
+/// number after each unknown outcome.
 pub(in crate::report) fn client(history: &History, process: u64) -> String {
     let client = seats(history).map_or(process, |seats| process % seats);
     value(&history.process_name(client))
 }
 
-/// A sentence of the judge, which knows processes, with the clients behind them.
+/// Rewrites each "process N" in a checker message as the corresponding "client M".
 pub(in crate::report) fn of_clients(history: &History, text: &str) -> String {
     let mut said = String::with_capacity(text.len());
     let mut rest = text;
@@ -59,7 +59,7 @@ pub(in crate::report) fn of_clients(history: &History, text: &str) -> String {
     said + rest
 }
 
-/// A duration with three figures or so: `273 ms`, `1.24 s`.
+/// Formats a duration with about three significant digits, such as `273 ms` or `1.24 s`.
 pub(in crate::report) fn duration(time_ns: u64) -> String {
     let (unit_ns, unit) = match time_ns {
         0..1_000 => return format!("{time_ns} ns"),
@@ -76,8 +76,8 @@ pub(in crate::report) fn duration(time_ns: u64) -> String {
     }
 }
 
-/// How many columns of a monospaced typeface a text takes at most: beyond ASCII, characters may be
-/// two wide.
+/// Returns an upper bound on the width of `text` in monospaced columns. Non-ASCII characters may be
+/// two columns wide.
 pub(in crate::report) fn columns(text: &str) -> f64 {
     text.chars()
         .map(

@@ -1,4 +1,5 @@
-//! The faults of a run: which took effect, when they were in force, and whom they hit.
+//! Determines, for coverage, which faults of a run took effect, when they were active and which
+//! nodes they targeted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,26 +7,25 @@ use serde_json::Value;
 use squall_checker::judge::timeline::{Injection, Timeline};
 use squall_checker::sorting::{self, LightSort as _};
 
-/// The faults that came into force.
+/// The faults of a run that were applied.
 pub(super) struct Faults<'a> {
     all: Vec<&'a Injection>,
-    /// Those that were in force when a promise was broken.
+    /// Ids of the faults that were active during the violation.
     scene: Vec<u64>,
 }
 
-/// A fault that took effect.
+/// A fault whose effect a probe confirmed.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Hit<'a> {
     pub(super) at_ns: u64,
     pub(super) kind: &'a str,
-    /// The nodes that it hit.
     pub(super) victims: Vec<&'a str>,
-    /// Whether it was in force when a promise was broken.
+    /// Whether the fault was active during the violation.
     pub(super) is_of_scene: bool,
 }
 
 impl<'a> Faults<'a> {
-    /// `broke_ns`: from when to when a promise was broken.
+    /// `violation_ns` is the interval of the violation, if there was one.
     pub(super) fn of(timeline: &'a Timeline, broke_ns: Option<(u64, u64)>) -> Faults<'a> {
         let all = timeline.injected().filter(|fault| fault.applied_ns.is_some());
         let all: Vec<&Injection> = all.collect();
@@ -33,7 +33,7 @@ impl<'a> Faults<'a> {
         Faults { all, scene }
     }
 
-    /// How many of each kind were seen to take effect.
+    /// Counts the faults that took effect, by kind.
     pub(super) fn effective(&self) -> BTreeMap<String, u32> {
         let mut counts = BTreeMap::new();
         for fault in self.all.iter().filter(|fault| fault.bit == Some(true)) {
@@ -42,7 +42,7 @@ impl<'a> Faults<'a> {
         counts
     }
 
-    /// The kinds in force at a moment: `kill+partition`.
+    /// Returns the fault kinds active at `at_ns`, joined as in `kill+partition`.
     pub(super) fn in_force(&self, at_ns: u64) -> String {
         let is_in_force = |fault: &&&Injection| {
             fault.applied_ns.is_some_and(|applied_ns| applied_ns <= at_ns)
@@ -53,7 +53,7 @@ impl<'a> Faults<'a> {
         kinds.into_iter().collect::<Vec<_>>().join("+")
     }
 
-    /// Each fault that took effect, in order.
+    /// Returns the faults that took effect, in chronological order.
     pub(super) fn hits(&self) -> Vec<Hit<'a>> {
         let took_effect = self.all.iter().filter(|fault| fault.bit == Some(true));
         let hits = took_effect.filter_map(|fault| {
@@ -70,7 +70,8 @@ impl<'a> Faults<'a> {
     }
 }
 
-/// The faults in force at some moment of that time; without one, the last before it.
+/// Returns the ids of the effective faults active in the interval or, if none, of the last one
+/// before it.
 fn scene(all: &[&Injection], (from_ns, to_ns): (u64, u64)) -> Vec<u64> {
     let healed_ns = |fault: &Injection| fault.heal_asked_ns.unwrap_or(u64::MAX);
     let before = |fault: &&&Injection| {
@@ -85,7 +86,7 @@ fn scene(all: &[&Injection], (from_ns, to_ns): (u64, u64)) -> Vec<u64> {
     in_force
 }
 
-/// Whom a fault hit: the nodes that it names; of a partition, those that are cut off from most.
+/// Returns the nodes that a fault names or, for a partition, the nodes with the most cut links.
 fn victims(resolved: &Value) -> Vec<&str> {
     let resolved = &resolved["resolved"];
     let named = resolved["nodes"].as_array().into_iter().flatten().filter_map(Value::as_str);

@@ -1,13 +1,13 @@
-//! What a run reached: which faults took effect, on whom and in which phase of the protocol, which
-//! abstract states the cluster was in, and which states that are rare.
+//! Measures the coverage of a run: which faults took effect, on which nodes and in which protocol
+//! phase, and which abstract states the cluster reached, including rare ones.
 //!
-//! An abstract state leaves out what differs from run to run: names, times, exact terms. Of Raft
-//! nodes it is the sorted list of roles, of terms beside the newest, and of logs beside the longest;
-//! of quorum nodes, what replicas disagreed about and how that was mended. The faults in force
-//! belong to both.
+//! An abstract state omits what differs between runs: names, times and exact terms. For Raft it is
+//! the sorted list of each node's role, its term relative to the newest and its log relative to the
+//! longest. For quorum nodes it is how replicas disagreed and how that was repaired. Both include
+//! the active faults.
 //!
 //! Source: evidence-fuzzing §7, 6 (ModelFuzz): the number of such states in a run doubled when a
-//! hole in the client was mended, so it shows what a run did not try.
+//! gap in the client was fixed, so the count shows what a run did not try.
 
 mod faults;
 mod quorum;
@@ -28,25 +28,27 @@ use self::faults::Faults;
 use self::told::{Event, Told};
 use crate::results::RunFolder;
 
-/// What one run reached, or several together.
+/// The faults and abstract states that one run, or several together, reached.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Coverage {
-    /// Faults that were seen to take effect, by kind.
+    /// Number of faults that took effect, by kind.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) faults: BTreeMap<String, u32>,
-    /// Rare states, in words.
+    /// Names of the rare states that were reached.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) rare: BTreeSet<String>,
-    /// Names of abstract states, and `kill of the leader during an election`.
+    /// Hashes of abstract states, and fault situations such as
+    /// `kill of the leader during an election`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) sights: BTreeSet<String>,
-    /// The faults that were in force when a promise was broken: `kill of the leader`.
+    /// The faults that were active during the violation, such as `kill of the leader`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) scene: BTreeSet<String>,
 }
 
 impl Coverage {
-    /// Of a run in the simulator, which broke a promise at this time.
+    /// Computes the coverage of a simulated run. `violation_ns` is the interval of its violation,
+    /// if any.
     pub(crate) fn of_simulated(
         history: &History,
         logs: &[TraceLog],
@@ -60,7 +62,7 @@ impl Coverage {
         of(history, &names, all, broke_ns)
     }
 
-    /// Of a run of real processes; of stores that write no traces the faults alone.
+    /// Computes the coverage of a run of real processes. Without traces, only the faults count.
     pub(crate) fn of_run(
         folder: &RunFolder,
         history: &History,
@@ -72,7 +74,7 @@ impl Coverage {
         let nodes: Vec<&str> = nodes.map(String::as_str).collect();
         let mut all = Vec::new();
         for (number, name) in nodes.iter().enumerate() {
-            // A store of other people has no trace, and a spare that never joined has none either.
+            // Third-party stores write no trace, and neither does a spare node that never joined.
             if let Ok(file) = folder.node(name).open_trace() {
                 all.extend(told::of_lines(number, BufReader::new(file), origin_ns));
             }
@@ -94,7 +96,7 @@ fn of(
             all.push(Told { at_ns: exit.time_ns, node, event: Event::Exit });
         }
     }
-    // Equal times keep the order of the nodes.
+    // The sort is stable, so events with equal times stay in node order.
     all.sort_by_key(|told| told.at_ns);
     let mut coverage = Coverage { faults: faults.effective(), ..Coverage::default() };
     if all.iter().any(|told| matches!(told.event, Event::Role { .. })) {
@@ -105,7 +107,7 @@ fn of(
     coverage
 }
 
-/// A short name for an abstract state or another text: FNV-1a, the same in every version.
+/// Returns a short id for an abstract state or other text: its FNV-1a hash, stable across versions.
 pub(crate) fn name(state: &str) -> String {
     let hash = state
         .bytes()
@@ -113,7 +115,8 @@ pub(crate) fn name(state: &str) -> String {
     format!("{hash:08x}")
 }
 
-/// How reports describe a rare state. Its name is stored in campaigns, and so never changes.
+/// Returns the display name of a rare state. The stored name cannot change, as campaigns persist
+/// it.
 pub(crate) fn describe_rare(state: &str) -> &str {
     match state {
         "a hint handed over" => "hinted handoff",
@@ -126,7 +129,7 @@ pub(crate) fn describe_rare(state: &str) -> &str {
     }
 }
 
-/// The rare states that runs of a system can reach.
+/// Returns the names of the rare states that runs of `system` can reach.
 pub(crate) fn rare_states(system: &str) -> &'static [&'static str] {
     match system {
         "raft" => raft::RARE,

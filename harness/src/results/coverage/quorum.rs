@@ -1,11 +1,12 @@
-//! The abstract states of a quorum cluster: what replicas disagreed about, and how it was mended.
+//! Computes the abstract states of a quorum cluster: how replicas disagreed, and how that was
+//! repaired.
 
 use super::faults::{Faults, Hit};
 use super::told::{Event, Told};
 use super::{Coverage, name};
 
-/// Enters every state that the cluster was in. A state has the event before as well: a repair after
-/// a split read is something else than one after a timeout.
+/// Adds every state that the cluster reached to `coverage`. A state includes the previous event,
+/// because a repair after a divergent read differs from one after a timeout.
 pub(super) fn walk(all: &[Told], names: &[&str], faults: &Faults<'_>, to: &mut Coverage) {
     let mut is_down = vec![false; names.len()];
     let mut before = String::new();
@@ -26,7 +27,7 @@ pub(super) fn walk(all: &[Told], names: &[&str], faults: &Faults<'_>, to: &mut C
         to.rare.extend(rare(&told.event).map(str::to_owned));
         before = event;
     }
-    // A store without traces tells of its faults alone.
+    // For a store without traces, all faults are recorded here.
     hits.for_each(|hit| enter(&hit, &is_down, to));
 }
 
@@ -43,7 +44,7 @@ fn enter(hit: &Hit<'_>, is_down: &[bool], to: &mut Coverage) {
     to.scene.extend(hit.is_of_scene.then_some(of));
 }
 
-/// What this event shows that few runs reach.
+/// Returns the name of the rare state that `event` shows, if any.
 fn rare(event: &Event) -> Option<&'static str> {
     Some(match event {
         Event::Split { versions: 3.., .. } => "three versions in one read",
@@ -54,7 +55,7 @@ fn rare(event: &Event) -> Option<&'static str> {
     })
 }
 
-/// All that is called rare here.
+/// Names of all rare states of a quorum cluster.
 pub(super) const RARE: &[&str] = &[
     "three versions in one read",
     "a hint handed over",

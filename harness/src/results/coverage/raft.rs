@@ -1,4 +1,4 @@
-//! The abstract states of a Raft cluster.
+//! Computes the abstract states of a Raft cluster from its nodes' trace events, for coverage.
 
 use std::fmt::Write;
 
@@ -8,23 +8,23 @@ use super::faults::Faults;
 use super::told::{Event, Told};
 use super::{Coverage, name};
 
-/// How a node stands.
+/// The last known Raft state of one node.
 #[derive(Debug, Clone, Default)]
 struct Node {
-    /// Empty: it does not run.
+    /// The node's role; empty while it is down.
     role: String,
     term: u64,
-    /// Term and index of its last entry: logs are compared in this order (Raft §5.4.1).
+    /// Term and index of the last log entry, in the order in which Raft compares logs (§5.4.1).
     last: (u64, u64),
 }
 
-/// The cluster, as its nodes told.
+/// The state of a Raft cluster, reconstructed from its nodes' traces.
 struct Cluster {
     nodes: Vec<Node>,
     is_joint: bool,
 }
 
-/// Enters every state that the cluster was in.
+/// Adds every state that the cluster reached to `coverage`.
 pub(super) fn walk(all: &[Told], names: &[&str], faults: &Faults<'_>, to: &mut Coverage) {
     let mut cluster = Cluster { nodes: vec![Node::default(); names.len()], is_joint: false };
     let mut hits = faults.hits().into_iter().peekable();
@@ -57,7 +57,7 @@ impl Cluster {
         }
     }
 
-    /// Roles, terms beside the newest, and logs beside the longest, without names.
+    /// Describes each node's role, term lag and log state, without node names.
     fn state(&self) -> String {
         let newest = self.nodes.iter().map(|node| node.term).max().unwrap_or_default();
         let longest = self.nodes.iter().map(|node| node.last).max().unwrap_or_default();
@@ -92,7 +92,7 @@ impl Cluster {
         }
     }
 
-    /// `the leader`, `a follower`, `a majority`.
+    /// Describes a fault's targets by role, such as `the leader`, `a follower` or `a majority`.
     fn roles(&self, names: &[&str], victims: &[&str]) -> String {
         let places = victims.iter().filter_map(|victim| names.iter().position(|it| it == victim));
         let mut roles: Vec<&str> = places.map(|place| self.nodes[place].role.as_str()).collect();
@@ -108,7 +108,7 @@ impl Cluster {
         }
     }
 
-    /// What this event shows that few runs reach.
+    /// Returns the names of the rare states that the cluster is in after `event`.
     fn rare(&self, event: &Event, is_under_fault: bool) -> Vec<&'static str> {
         let campaigns = self.nodes.iter().filter(|node| node.role == "candidate").count();
         let shown = [
@@ -122,7 +122,7 @@ impl Cluster {
     }
 }
 
-/// All that is called rare here.
+/// Names of all rare states of a Raft cluster.
 pub(super) const RARE: &[&str] = &[
     "two leaders at once",
     "two candidates at once",

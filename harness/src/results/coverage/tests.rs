@@ -1,4 +1,5 @@
-//! Simulated runs reach what their faults lead to, and both ways to read a trace see the same.
+//! Tests that faults raise the coverage of simulated runs, and that in-memory and serialised traces
+//! yield the same coverage events.
 
 use super::*;
 use crate::options::plan::of_words;

@@ -1,5 +1,5 @@
-//! What nodes told that changes the abstract state of their cluster. Most lines of a trace do not,
-//! and are passed over before anything is parsed.
+//! Extracts from node traces the events that change a cluster's abstract state. Most trace lines do
+//! not, and are skipped without being parsed.
 
 use std::io::BufRead;
 
@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 use squall_node::sim::TraceEntry;
 use squall_node::trace::{RaftEvent, TraceEvent};
 
-/// The kinds of lines that matter.
+/// The kinds of trace lines that can change the abstract state.
 const KINDS: &[&str] = &[
     "raft_start",
     "role",
@@ -24,43 +24,44 @@ const KINDS: &[&str] = &[
     "done",
 ];
 
-/// One event, on the time axis of the history.
+/// A node's coverage event, with its time on the history's time axis.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Told {
     pub(super) at_ns: u64,
-    /// Place among the nodes.
+    /// Index of the node.
     pub(super) node: usize,
     pub(super) event: Event,
 }
 
-/// What happened.
+/// An event that changes a cluster's abstract state. Its `Debug` output is hashed into stored state
+/// ids, so renaming a variant or field changes them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Event {
-    /// The node begins to serve.
+    /// The node started serving.
     Start,
-    /// It ended; the harness saw it.
+    /// The harness saw the node exit.
     Exit,
-    /// A Raft node has another role; `last` is (index, term) of its last entry.
+    /// A Raft node changed its role. `last` is the index and term of its last log entry.
     Role { role: String, term: u64, last: (u64, u64) },
-    /// A Raft node cut entries off its log.
+    /// A Raft node truncated its log.
     Truncate,
-    /// A Raft node took over a snapshot.
+    /// A Raft node installed a snapshot.
     Install,
-    /// Another configuration is effective.
+    /// A new cluster configuration took effect.
     Config { is_joint: bool },
-    /// The replies of a read differed: how many versions, and how many replicas had nothing.
+    /// The replies to a read differed: the number of versions, and of replicas without a value.
     Split { versions: usize, silent: usize },
-    /// A hint was handed over.
+    /// A hint was delivered (hinted handoff).
     Hint,
-    /// Anti-entropy mended a replica.
+    /// Anti-entropy repaired a replica.
     Repair,
-    /// A tombstone was let go.
+    /// A tombstone was garbage-collected.
     Reap,
     /// An operation did not succeed.
     NotOk { outcome: String },
 }
 
-/// A line, with the fields of all kinds that matter.
+/// A parsed trace line, with the fields of all relevant kinds.
 #[derive(Deserialize)]
 struct Line<'a> {
     #[serde(default)]
@@ -111,7 +112,7 @@ impl Line<'_> {
         })
     }
 
-    /// Whether the replies of a read differed.
+    /// Returns a `Split` event if the replies to a read differed.
     fn split(&self) -> Option<Event> {
         let mut versions: Vec<&str> =
             self.replies.iter().filter_map(|reply| Some(reply.version?.get())).collect();
@@ -123,7 +124,7 @@ impl Line<'_> {
     }
 }
 
-/// What an entry of a simulated node says.
+/// Converts a simulated node's trace entry into a coverage event, if it is relevant.
 pub(super) fn of_entry(node: usize, entry: &TraceEntry) -> Option<Told> {
     let matters = match &entry.event {
         TraceEvent::Raft(event) => matches!(
@@ -135,7 +136,7 @@ pub(super) fn of_entry(node: usize, entry: &TraceEntry) -> Option<Told> {
                 | RaftEvent::Config { .. }
         ),
         TraceEvent::Done { outcome, .. } => *outcome != "ok",
-        // Most reads see the same everywhere, and printing them costs more than this.
+        // Most reads get identical replies, and this check is cheaper than serialising them.
         TraceEvent::Get { replies, .. } => {
             replies.windows(2).any(|pair| pair[0].version != pair[1].version)
         }
@@ -150,13 +151,13 @@ pub(super) fn of_entry(node: usize, entry: &TraceEntry) -> Option<Told> {
     if !matters {
         return None;
     }
-    // The simulator does this for each event, and this writer is the fastest.
+    // This runs for every simulated event, so use the fastest serialiser.
     let text = serde_json::to_string(&entry.event).ok()?;
     let event = serde_json::from_str::<Line<'_>>(&text).ok()?.event()?;
     Some(Told { at_ns: entry.mono_ns, node, event })
 }
 
-/// What the trace of a real node says; a last line that was cut says nothing.
+/// Parses the coverage events from a real node's trace, ignoring a truncated last line.
 pub(super) fn of_lines(node: usize, source: impl BufRead, origin_ns: u64) -> Vec<Told> {
     let (mut all, mut offset_ns) = (Vec::new(), 0_i64);
     for line in source.lines().map_while(Result::ok).filter(|line| matters(line)) {
@@ -171,7 +172,7 @@ pub(super) fn of_lines(node: usize, source: impl BufRead, origin_ns: u64) -> Vec
     all
 }
 
-/// Whether a line is of a kind that matters.
+/// Checks a line's `kind` field by substring search, without parsing the JSON.
 fn matters(line: &str) -> bool {
     const FIELD: &str = "\"kind\":\"";
     let kind = line.find(FIELD).map(|place| &line[place + FIELD.len()..]);

@@ -1,4 +1,4 @@
-//! Tests of the client loop, against a client that does what a script says.
+//! Tests of the client loop against a scripted mock client.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,7 +17,7 @@ use super::{ClientReport, Driver, Seat, Settings, drive};
 use crate::run::record::Recorder;
 use crate::run::record::test_support::{events, recorder};
 
-/// What a scripted client does with one operation.
+/// The scripted client's behaviour for one operation.
 #[derive(Clone, Copy)]
 enum Act {
     Succeed,
@@ -28,14 +28,14 @@ enum Act {
     NeverConnect,
 }
 
-/// Plays its script, then succeeds for ever.
+/// A mock client that follows its script and then always succeeds.
 #[derive(Default)]
 struct Scripted {
     script: VecDeque<Act>,
     act: Option<Act>,
     performed: Arc<AtomicU64>,
     abandoned: Arc<AtomicU64>,
-    /// The idempotency keys it was given.
+    /// Idempotency keys passed to `prepare`, in order.
     stamps: Arc<Mutex<Vec<u64>>>,
 }
 
@@ -85,7 +85,7 @@ impl StoreClient for Scripted {
     }
 }
 
-/// Asks for its operations one after the other.
+/// A generator that yields a fixed list of steps.
 struct Listed(VecDeque<Turn>);
 
 impl Requests for Listed {
@@ -110,8 +110,7 @@ fn runtime() -> tokio::runtime::Runtime {
         .expect("a runtime can be built")
 }
 
-/// Drives a scripted client through `operations`; the report and the recorded lines as `process
-/// type error-kind`.
+/// Runs `operations` on a scripted client. Returns the report and the recorded lines.
 fn run(script: &[Act], operations: Vec<Operation>) -> (ClientReport, Vec<String>) {
     let (folder, recorder) = recorder();
     let client = Scripted { script: script.iter().copied().collect(), ..Scripted::default() };
@@ -123,6 +122,7 @@ fn run(script: &[Act], operations: Vec<Operation>) -> (ClientReport, Vec<String>
     (report, lines(&folder))
 }
 
+/// Returns each history line in the form `process type error-kind`.
 fn lines(folder: &TempDir) -> Vec<String> {
     let line = |event: Event| {
         let kind = match event.kind {
@@ -211,7 +211,7 @@ fn what_could_not_be_sent_did_not_happen() {
     }
 }
 
-/// Stops a client as soon as it waits for something, and returns how long it ran.
+/// Signals the client loop to stop at its first wait, and returns how long the loop ran.
 fn run_until_stopped(client: Scripted, steps: Vec<Turn>, operation_timeout: Duration) -> Duration {
     let (_folder, recorder) = recorder();
     let settings = Settings { retry: Retry::None, operation_timeout, seed: 7 };
@@ -221,7 +221,7 @@ fn run_until_stopped(client: Scripted, steps: Vec<Turn>, operation_timeout: Dura
     let began = Instant::now();
     runtime().block_on(async {
         let load = tokio::spawn(drive(driver, Box::new(Listed(steps.into())), 0, stop));
-        // One thread: the client runs until it waits for something.
+        // The runtime has one thread, so yielding lets the client run until it has to wait.
         tokio::task::yield_now().await;
         stopper.send(true).expect("the client listens");
         let ended = tokio::time::timeout(Duration::from_secs(60), load).await;
@@ -230,7 +230,7 @@ fn run_until_stopped(client: Scripted, steps: Vec<Turn>, operation_timeout: Dura
     began.elapsed()
 }
 
-/// Only the stop can end these waits, because their deadline is a day away.
+/// Only the stop signal can end these waits, because their deadline is a day away.
 #[test]
 fn stops_at_once_while_it_waits() {
     let a_day = Duration::from_secs(86_400);
@@ -274,8 +274,8 @@ fn ends_when_nothing_is_recorded_any_more() {
     assert_eq!(report.operations(), 0);
 }
 
-/// The recorded lines, the idempotency keys and the report of two changes, of which the first meets
-/// `script`.
+/// Performs two updates on a client that follows `script`. Returns the recorded lines, the
+/// idempotency keys and the report.
 fn run_with_retries(
     retry: Retry,
     change: fn(i64) -> Operation,
@@ -338,7 +338,7 @@ fn an_increment_is_one_operation_however_often_it_is_sent() {
 #[test]
 fn an_operation_that_may_have_happened_never_ends_as_failed() {
     let script = [Act::Lose, Act::Refuse, Act::BeUnreachable, Act::Refuse, Act::Refuse];
-    // With a key it is tried more often.
+    // Operations with an idempotency key are retried more often, so they need a longer script.
     let long: Vec<Act> = (0..30).map(|n| if n == 0 { Act::Lose } else { Act::Refuse }).collect();
     for (retry, script) in [(Retry::Blind, &script[..]), (Retry::Idempotent, &long)] {
         let (lines, _, report) = run_with_retries(retry, increment, script);

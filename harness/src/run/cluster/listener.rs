@@ -1,4 +1,5 @@
-//! Listens to what the nodes log, for the lines that the cluster file names.
+//! Scans the nodes' logs for the patterns in the cluster file: forbidden lines and leader
+//! announcements.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -12,22 +13,22 @@ use squall_nemeses::syscalls::UNMOVED_WAIT;
 use super::Cluster;
 use crate::systems::cluster_file::LogRules;
 
-/// Lines of one node that are told of an expression: a node may log the same thousands of times.
+/// Maximum matches recorded per node and pattern; a node may log the same line thousands of times.
 const LINES_MAX: usize = 20;
 
-/// Terms that are told of in all: a store may have thousands of groups.
+/// Maximum number of leader announcements recorded; a store may have thousands of Raft groups.
 const TERMS_MAX: usize = 100_000;
 
-/// Longest line in an alarm, in characters.
+/// Maximum characters of a log line quoted in an alarm.
 const ALARM_CHARS_MAX: usize = 120;
 
-/// Bytes of a line that stand in the history.
+/// Maximum bytes of a log line recorded in the history.
 const LINE_BYTES_MAX: usize = 4_096;
 
-/// Is told at once of a line that no node may log.
+/// Callback that is invoked as soon as a node logs a forbidden line.
 pub(crate) type Alarm = Box<dyn Fn(&str) + Send + Sync>;
 
-/// What is listened for, and what was heard.
+/// Matches node log lines against the cluster file's log rules.
 pub(super) struct Listener {
     rules: LogRules,
     alarm: Option<Alarm>,
@@ -36,43 +37,45 @@ pub(super) struct Listener {
 
 #[derive(Debug, Default)]
 struct Heard {
-    /// Node and expression of each line that no node may log, in their order.
+    /// Node and pattern of each forbidden line so far.
     never: Vec<(String, String)>,
-    /// Who led which group in which term.
+    /// The (node, group, term) leader announcements recorded so far.
     leaders: BTreeSet<(String, Option<String>, u64)>,
-    /// Nodes that were started again and do not serve yet: they may read out their own past.
+    /// Restarted nodes that are not serving yet, and may be replaying old log messages.
     starting: BTreeSet<String>,
-    /// Whether the members are one cluster by now.
+    /// Whether the members have formed one cluster.
     are_joined: bool,
-    /// Whether the run ends the nodes, so that what they say is no word against them.
+    /// Whether the run is shutting the nodes down, so that their output no longer counts.
     is_over: bool,
 }
 
 impl Cluster {
-    /// Listens to the nodes' logs. Call it before any is started. With `are_joined` the nodes are one
-    /// cluster from the first; else from [`Cluster::are_set_up`] on, and before, each may lead itself.
+    /// Starts scanning the nodes' logs. Call it before starting any node. Unless `are_joined` is
+    /// set, leader announcements are ignored until [`NodeCluster::mark_set_up`], since each node
+    /// may lead itself.
     pub(crate) fn listen_for(&self, rules: LogRules, are_joined: bool, alarm: Option<Alarm>) {
         let heard = Mutex::new(Heard { are_joined, ..Heard::default() });
         let is_first = self.listener.set(Listener { rules, alarm, heard }).is_ok();
         debug_assert!(is_first, "a run can have only one cluster file");
     }
 
-    /// Says that the nodes are one cluster from here on.
+    /// Records that the nodes have formed one cluster.
     pub(crate) fn are_set_up(&self) {
         self.change_heard(|heard| heard.are_joined = true);
     }
 
-    /// Says that a node is started that ran before.
+    /// Records that a node is restarting, so that its leader announcements are ignored until it
+    /// serves.
     pub(super) fn starts_again(&self, node: &str) {
         self.change_heard(|heard| heard.starting.extend([node.to_owned()]));
     }
 
-    /// Says that a node serves.
+    /// Records that a node is ready to serve.
     pub(super) fn serves(&self, node: &str) {
         self.change_heard(|heard| heard.starting.retain(|name| name != node));
     }
 
-    /// Says that the run ends the nodes.
+    /// Ignores all further log lines, because the run is shutting the nodes down.
     pub(super) fn listen_no_more(&self) {
         self.change_heard(|heard| heard.is_over = true);
     }
@@ -83,7 +86,7 @@ impl Cluster {
         }
     }
 
-    /// Takes a line of a node's log.
+    /// Matches one line of a node's log against the rules, and records any match in the history.
     pub(super) fn hear(&self, node: &str, line: &[u8]) {
         if let Some(call) = line.strip_prefix(UNMOVED_WAIT.as_bytes()) {
             let call = String::from_utf8_lossy(call);
@@ -113,14 +116,15 @@ impl Cluster {
                 heard.never.push(said);
                 let line = &line[..line.len().min(LINE_BYTES_MAX)];
                 let line = String::from_utf8_lossy(line).into_owned();
-                // Where a fault may end the node, the judge says whether it did.
+                // If a fault may stop the node, the checker decides later whether that explains the
+                // line.
                 if let Some(alarm) = alarm.as_ref().filter(|_| !may_end) {
                     alarm(&format!("node {node} logged: {}", visible(&line, ALARM_CHARS_MAX)));
                 }
                 self.history.logged(&Logged::LoggedNever { node, expression, line, may_end });
             }
         }
-        // A node outside leads nobody but itself, and its terms are its own.
+        // A node outside the cluster leads only itself, and its terms are unrelated.
         let is_word = heard.are_joined && !may_be_out && !heard.starting.contains(node);
         if let Some((group, term)) = leads.filter(|_| is_word)
             && heard.leaders.len() < TERMS_MAX

@@ -1,31 +1,32 @@
-//! Where a node listens that cannot be reached at its port: what a person wrote into its command may
-//! name another port, or an address that only the node itself can reach.
+//! Diagnoses a node that listens but cannot be reached at its port. Its user-written command may
+//! specify another port or a loopback address.
 
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use super::Cluster;
 
-/// State of a socket that listens (include/net/tcp_states.h).
+/// The `TCP_LISTEN` state as `/proc/net/tcp` prints it (include/net/tcp_states.h).
 const LISTENS: &str = "0A";
 
-/// Why a node that listens is not reached, in one sentence that says how to mend it.
+/// Diagnosis of a node that listens on the wrong address or port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Misplaced {
     pub(super) why: String,
-    /// Whether it stays so. Not if it listens on other ports: many a store talks to its peers, and
-    /// copies their data, before it serves clients.
+    /// Whether waiting cannot help. A wrong port may be temporary, because many stores talk to
+    /// their peers and copy data before they serve clients.
     pub(super) for_good: bool,
 }
 
 impl Cluster {
-    /// Why a node that listens is not reached; `None` if its place is not the reason.
+    /// Explains why a listening node is unreachable, or returns `None` if its address is not the
+    /// cause.
     pub(super) fn misplaced(&self, node: &str) -> Option<Misplaced> {
         let port = self.system.port()?;
         let target = self.target(node);
         let sockets =
             std::fs::read_to_string(format!("/proc/{}/net/tcp", target.init_pid?)).ok()?;
         let wide = std::fs::read_to_string(format!("/proc/{}/net/tcp6", target.init_pid?));
-        // A socket of IPv6 takes connections of IPv4 as well, unless it is told not to.
+        // An IPv6 socket also accepts IPv4 connections, unless `IPV6_V6ONLY` is set.
         let has_wide =
             wide.is_ok_and(|wide| wide.lines().skip(1).any(|line| line.contains(LISTENS)));
         if has_wide {
@@ -35,7 +36,7 @@ impl Cluster {
     }
 }
 
-/// The sockets at which a node listens on this port, as `/proc/PID/fd` names them.
+/// Returns the sockets on which a node listens at `port`, as `/proc/PID/fd` names them.
 pub(super) fn sockets_at(pid: u32, port: u16) -> Vec<String> {
     let tables = ["tcp", "tcp6"].map(|table| format!("/proc/{pid}/net/{table}"));
     let tables = tables.iter().filter_map(|table| std::fs::read_to_string(table).ok());
@@ -52,7 +53,7 @@ fn numbers_at(sockets: &str, port: u16) -> Vec<String> {
     sockets.lines().skip(1).filter_map(number).collect()
 }
 
-/// Where somebody listens, as `/proc/net/tcp` says (proc(5)).
+/// Parses the addresses of the listening sockets from `/proc/net/tcp` (proc(5)).
 fn listeners(sockets: &str) -> Vec<SocketAddrV4> {
     let parse = |line: &str| {
         let mut words = line.split_whitespace().skip(1);
@@ -60,7 +61,7 @@ fn listeners(sockets: &str) -> Vec<SocketAddrV4> {
         if words.nth(1)? != LISTENS {
             return None;
         }
-        // The number is written as the machine keeps it in memory.
+        // The address is printed in the host's byte order.
         let address = u32::from_str_radix(address, 16).ok()?.to_ne_bytes();
         Some(SocketAddrV4::new(Ipv4Addr::from(address), u16::from_str_radix(port, 16).ok()?))
     };

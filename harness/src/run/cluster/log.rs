@@ -1,5 +1,4 @@
-//! A node's output, copied to its log file; its last lines are kept for whoever has to say how it
-//! ended.
+//! Copies a node's output to its log file, and keeps the last lines for findings about its exit.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -9,16 +8,16 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufRead
 
 use crate::run::record::RunClock;
 
-/// Lines of a node's log that a finding carries.
+/// Number of log lines included in a finding.
 const TAIL_LINES: usize = 10;
-/// Bytes of one log line that are kept; a node may print anything.
+/// Longer lines are split, because a node may print anything.
 const LINE_BYTES_MAX: u64 = 64 * 1024;
 
 /// The last lines of a log, the oldest first.
 pub(super) type Tail = VecDeque<String>;
 
-/// Copies a node's output to its log, each line stamped with the time of the run: a skewed node's
-/// own stamps cannot be joined. `hear` gets each line, too.
+/// Copies a node's output to its log and passes each line to `on_line`. Lines are stamped with the
+/// run's clock, because a skewed node's own timestamps cannot be correlated.
 pub(super) async fn pump_log(
     from: impl AsyncRead + Unpin,
     log: PathBuf,
@@ -48,7 +47,7 @@ pub(super) async fn pump_log(
             }
             tail.push_back(text.trim_end().to_owned());
         }
-        // A full disk is the recorder's finding; the log is not worth a second one.
+        // The recorder already reports a full disk, so ignore write errors here.
         let _ = file.write_all(stamped.as_bytes()).await;
         let _ = file.flush().await;
     }

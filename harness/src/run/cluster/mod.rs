@@ -1,7 +1,6 @@
-//! The node processes of a run: started, watched, asked whether they are ready.
+//! Starts and supervises the node processes of a run, and polls them for readiness.
 //!
-//! Every end of a node process is recorded, with what was known about it: asked for by a fault, or
-//! not.
+//! Every exit of a node process is recorded, together with whether a fault explains it.
 
 mod listener;
 mod listens;
@@ -38,32 +37,32 @@ use crate::sandbox::disks::Disks;
 use crate::sandbox::place::NodeCommand;
 use crate::systems::{Joining, Member, NodeFiles, Peers, System};
 
-/// All nodes of the cluster under test: its members at first, and spare nodes, which faults let
-/// join and leave.
+/// All nodes of the cluster under test: the initial members, and spare nodes that membership faults
+/// can add and remove.
 pub struct Cluster {
     system: Arc<dyn System>,
-    /// The members, and behind them the spare nodes.
+    /// The initial members, followed by the spare nodes.
     nodes: Vec<Member>,
     n_members: usize,
     places: LiteMap<String, Place>,
     disks: Option<Disks>,
-    /// Why the harness cannot go on, once a process of its own has failed.
+    /// Set to an error message when one of the harness's own processes fails.
     failure: watch::Sender<Option<String>>,
     /// Whether a node has exited although no fault explains it.
     has_crashed: watch::Sender<bool>,
-    /// How often any node was started.
+    /// Total number of node starts so far.
     n_starts: AtomicU64,
-    /// The nodes' clocks, if they can be moved.
+    /// The nodes' adjustable clocks, if the run has clock faults.
     clocks: Option<Clocks>,
     history: RecorderHandle,
     clock: RunClock,
-    /// Which program a node runs when, if they are upgraded.
+    /// Which program version each node runs, if the run includes an upgrade.
     versions: OnceLock<Versions>,
-    /// What of the nodes' logs is told, if a cluster file names anything.
+    /// Scans the nodes' logs, if the cluster file has log rules.
     listener: OnceLock<Listener>,
 }
 
-/// Where a node runs, and what is known of it.
+/// A node's sandbox resources, files and runtime state.
 struct Place {
     namespace: PathBuf,
     interface: String,
@@ -77,12 +76,11 @@ struct Place {
 }
 
 impl Cluster {
-    /// Prepares the nodes' folders; starts nothing. The first `n_members` nodes are members, the
-    /// others are spare. Below the run's groups each node gets one; at its gate it can be kept, if
-    /// it has one.
+    /// Creates the nodes' directories and cgroups, but starts no node. The first `n_members` nodes
+    /// are members and the rest are spares. If `gate` is set, triggers can hold a node there.
     ///
     /// # Errors
-    /// If a folder cannot be made.
+    /// If a directory cannot be created.
     pub fn new(
         system: Arc<dyn System>,
         (star, n_members): (&Star, usize),
@@ -142,46 +140,46 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// The members at first, in order of their numbers.
+    /// Returns the initial members, in order of their numbers.
     pub fn members(&self) -> &[Member] {
         &self.nodes[..self.n_members]
     }
 
-    /// All nodes: the members, and behind them the spare nodes.
+    /// Returns all nodes: the initial members, followed by the spare nodes.
     pub fn nodes(&self) -> &[Member] {
         &self.nodes
     }
 
-    /// The spare nodes.
+    /// Returns the nodes that are not initial members but can join later.
     pub fn spares(&self) -> &[Member] {
         &self.nodes[self.n_members..]
     }
 
-    /// The names of the members at first.
+    /// Returns the names of the initial members.
     pub(crate) fn member_names(&self) -> Vec<String> {
         self.members().iter().map(|member| member.id.clone()).collect()
     }
 
-    /// Whether a node does not run because it is no member, so that nothing of it is to be seen.
+    /// Returns whether a node is not running because it is not a member.
     pub(crate) fn has_departed(&self, node: &str) -> bool {
         let may_be_out = self.is_spare(node) || self.record(node, |node| node.is_out());
         may_be_out && !self.is_running(node)
     }
 
-    /// Whether a node is a spare one.
+    /// Returns whether `node` is a spare rather than an initial member.
     pub fn is_spare(&self, node: &str) -> bool {
         self.spares().iter().any(|spare| spare.id == node)
     }
 
-    /// Whether a node ran at any time, so that it has data.
+    /// Returns whether a node has ever run, and therefore has data.
     pub fn has_run(&self, node: &str) -> bool {
         self.record(node, |node| node.has_run)
     }
 
-    /// Reads or changes what is known of a node. Meanwhile nothing else can be asked about it.
+    /// Calls `f` on a node's state while holding its lock, so `f` must not query the same node.
     ///
     /// # Panics
-    /// If there is no such node: plans are validated before.
+    /// If there is no such node. Plans are validated beforehand.
     pub(crate) fn record<T>(&self, node: &str, work: impl FnOnce(&mut Record) -> T) -> T {
         work(&mut self.place(node).record.lock().expect("no holder of this lock panics"))
     }
@@ -190,17 +188,17 @@ impl Cluster {
         self.places.get(node).expect("plans name nodes of their cluster")
     }
 
-    /// The nodes that are out of the cluster.
+    /// Returns the names of the nodes that are outside the cluster.
     pub(crate) fn out(&self) -> BTreeSet<String> {
         self.names_of(self.nodes(), Record::is_out)
     }
 
-    /// The members at first that a fault asked at any time to leave.
+    /// Returns the initial members that a fault has ever asked to leave.
     pub(crate) fn touched_members(&self) -> BTreeSet<String> {
         self.names_of(self.members(), Record::is_touched)
     }
 
-    /// The spare nodes that a fault asked at any time to join.
+    /// Returns the spare nodes that a fault has ever asked to join.
     pub(crate) fn touched_spares(&self) -> BTreeSet<String> {
         self.names_of(self.spares(), Record::is_touched)
     }
@@ -210,8 +208,8 @@ impl Cluster {
         names.filter(|node| self.record(node, |record| is(record))).cloned().collect()
     }
 
-    /// Says that a node that was announced serves. With `may_end` another fault may end it all the
-    /// same.
+    /// Records that an announced node has started serving. If `may_exit` is set, another fault may
+    /// still make it exit.
     pub fn has_entered(&self, node: &str, may_end: bool) {
         self.record(node, |node| node.has_entered());
         if !may_end {
@@ -235,46 +233,46 @@ impl Cluster {
         command
     }
 
-    /// Lets the nodes begin with another program. Call it before any is started.
+    /// Makes the nodes start with the old version of an upgrade. Call it before starting any node.
     pub(crate) fn begin_with(&self, versions: Versions) {
         let is_first = self.versions.set(versions).is_ok();
         debug_assert!(is_first, "a run can have only one upgrade");
     }
 
-    /// Which program each node runs, if they are upgraded.
+    /// Returns which program version each node runs, if the run includes an upgrade.
     pub(crate) fn versions(&self) -> Option<&Versions> {
         self.versions.get()
     }
 
-    /// The system under test.
+    /// Returns the system under test.
     pub fn system(&self) -> &Arc<dyn System> {
         &self.system
     }
 
-    /// A node's disk, if the run has faults of disks.
+    /// Returns a node's fault-injecting disk, if the run has disk faults.
     pub fn disk(&self, node: &str) -> Option<&Disk> {
         self.disks.as_ref()?.disk(node)
     }
 
-    /// The nodes' clocks, if they can be moved.
+    /// Returns the nodes' adjustable clocks, if the run has clock faults.
     pub fn clocks(&self) -> Option<&Clocks> {
         self.clocks.as_ref()
     }
 
-    /// Tells when a process of the harness itself has failed, and how.
+    /// Subscribes to the error message that is set when one of the harness's own processes fails.
     pub fn failure(&self) -> watch::Receiver<Option<String>> {
         self.failure.subscribe()
     }
 
-    /// Whether a node's process runs (a paused one does).
+    /// Returns whether a node has a process. A paused node counts as running.
     pub fn is_running(&self, node: &str) -> bool {
         self.places.contains_key(node) && self.record(node, |node| node.process.is_some())
     }
 
-    /// What faults need to know about a node, now.
+    /// Returns the details that a fault needs to target a node, including its current pid.
     ///
     /// # Panics
-    /// If there is no such node: plans are validated before.
+    /// If there is no such node. Plans are validated beforehand.
     pub fn target(&self, node: &str) -> Target {
         let place = self.place(node);
         Target {
@@ -287,23 +285,23 @@ impl Cluster {
         }
     }
 
-    /// The control group in which a node's processes are.
+    /// Returns the cgroup of a node's processes.
     ///
     /// # Panics
-    /// If there is no such node: plans are validated before.
+    /// If there is no such node. Plans are validated beforehand.
     pub fn group(&self, node: &str) -> &NodeGroup {
         &self.place(node).group
     }
 
-    /// The folder in which a node runs.
+    /// Returns the directory in which a node runs.
     ///
     /// # Panics
-    /// If there is no such node: plans are validated before.
+    /// If there is no such node. Plans are validated beforehand.
     pub fn folder(&self, node: &str) -> &Path {
         &self.place(node).folder
     }
 
-    /// The last lines of a node's log.
+    /// Returns the last lines of a node's log, oldest first.
     pub fn log_tail(&self, node: &str) -> Vec<String> {
         self.place(node)
             .tail
@@ -314,10 +312,10 @@ impl Cluster {
             .collect()
     }
 
-    /// A node as others see it.
+    /// Returns a node's name and address.
     ///
     /// # Panics
-    /// If there is no such node: plans are validated before.
+    /// If there is no such node. Plans are validated beforehand.
     pub fn member(&self, node: &str) -> &Member {
         self.nodes
             .iter()

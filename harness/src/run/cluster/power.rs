@@ -1,4 +1,4 @@
-//! What power failures take from nodes, and the flush that limits it.
+//! Records the data that nodes lose in power failures, and flushes their disks to limit the loss.
 
 use anyhow::{Context, Result};
 use squall_nemeses::disk::LostFile;
@@ -10,7 +10,7 @@ use crate::report::losses::{FILES_MAX, FileLoss, POWER_LOSS, PowerLoss};
 use crate::sandbox::scratch;
 
 impl Cluster {
-    /// After the power of a node's disk was cut: empties its `/tmp` and `/dev/shm`, and records the files
+    /// Completes a node's power failure: empties its `/tmp` and `/dev/shm`, and records the files
     /// that lost data.
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-//! The process of a node: started, watched, and its end recorded.
+//! Starts and supervises node processes, and records their exits.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,23 +21,23 @@ use crate::sandbox::place::{Launch, describe_exit};
 use crate::sandbox::shown::with_surroundings;
 use crate::tasks;
 
-/// By which a node of ours is told how many nodes were started before it and with it
-/// (node/src/lamport.rs).
+/// Environment variable that gives a built-in node its 1-based position among all node starts of
+/// the run (node/src/lamport.rs).
 const START: &str = "SQUALL_START";
 
-/// How long a process may take from its start to having a pid 1: generous, as only a broken sandbox
-/// ever exceeds it.
+/// Time allowed for the launcher to report the node's init process. Only a broken sandbox exceeds
+/// it.
 const LAUNCH_BOUND: Duration = Duration::from_secs(30);
-/// Room on the disk below which a run ends: less than a second's worth of history and traces.
+/// Free disk space below which the run stops: less than a second of history and traces.
 const FREE_BYTES_MIN: u64 = 1 << 20;
-/// How long the rest of an ended process's log may take to be copied.
+/// Time allowed for copying the rest of an exited process's log.
 const LOG_BOUND: Duration = Duration::from_millis(500);
 
 impl Cluster {
-    /// Starts a node that does not run.
+    /// Starts a node that is not running.
     ///
     /// # Errors
-    /// If its process cannot be made; the text carries what the launcher said.
+    /// If the process cannot be started. The message includes the launcher's output.
     pub async fn start(self: &Arc<Self>, node: &str) -> Result<()> {
         if self.is_running(node) {
             bail!("{node} is already running");
@@ -49,7 +49,7 @@ impl Cluster {
         let member = self.member(node);
         let mut command = self.command(member);
         let nth = self.n_starts.fetch_add(1, Ordering::Relaxed) + 1;
-        // Whoever writes traces stamps their events.
+        // Nodes that write traces use this number in their event timestamps.
         if self.system.traces() {
             command.env.insert(START.to_owned(), nth.to_string());
         }
@@ -87,7 +87,7 @@ impl Cluster {
         let heard = heard.await;
         let is_late = heard.is_none();
         let Some(init_pid) = heard.flatten() else {
-            // Before its own program runs, whatever fails is ours and not the system's.
+            // A failure before the node's program runs is a harness error, not a bug in the system.
             let _ = child.kill().await;
             let _ = tokio::time::timeout(LOG_BOUND, pump).await;
             let why = match (self.log_tail(node).join("; "), is_late) {
@@ -100,7 +100,7 @@ impl Cluster {
             bail!("cannot start {node}: {why}");
         };
         let exit_expected = self.may_rightly_end(node);
-        // The watcher takes the process out of the record when it ends, so it is put in first.
+        // Hold the lock, so that the process is stored before the watcher can remove it on exit.
         self.record(node, |record| {
             let watcher = tasks::spawn(Arc::clone(self).watch(node.to_owned(), child, pump));
             record.has_run = true;
@@ -109,32 +109,33 @@ impl Cluster {
         Ok(())
     }
 
-    /// What any version of the nodes needs.
+    /// Returns the binaries needed by all program versions in this run.
     fn binaries(&self) -> Vec<PathBuf> {
         let old = self.versions().map(|versions| versions.old.binaries());
         self.system.binaries().into_iter().chain(old.into_iter().flatten()).collect()
     }
 
-    /// Says that a fault is about to end a node's process, or may end it.
+    /// Records that a fault will or may terminate the node's process, so that its exit is no crash.
     pub fn expect_exit(&self, node: &str) {
         self.change_process(node, |process| process.exit_expected = true);
     }
 
-    /// Says that a node is about to be taken out of the members for good, upon which some systems
-    /// end it; or, if not `departs`, that it certainly was not.
+    /// Records that a node is about to be removed from the cluster, which makes some systems exit.
+    /// `departs == false` records that it definitely was not removed.
     pub fn expect_departure(&self, node: &str, departs: bool) {
         self.change_process(node, |process| process.departs = departs);
     }
 
-    /// Says that whatever was asked about a node that is a member has come about by now, or never
-    /// will, so that it is to stay.
+    /// Records that any membership change requested for a member has completed or never will, so
+    /// that the node must keep running.
     pub fn settle(&self, node: &str) {
         self.record(node, |node| node.settle());
         self.expect_departure(node, false);
         self.expect_no_exit(node);
     }
 
-    /// Says that nothing may end a node's process any more, if it is to stay.
+    /// Records that an exit of the node is a crash again, unless the node is damaged or not a
+    /// member.
     pub fn expect_no_exit(&self, node: &str) {
         let may_end = self.may_rightly_end(node);
         self.change_process(node, |process| process.exit_expected = may_end);
@@ -144,21 +145,21 @@ impl Cluster {
         self.record(node, |node| node.process.as_mut().map(change));
     }
 
-    /// Whether it may end by itself at every start: what is damaged for good may rightly be
-    /// refused, and so may who is no member.
+    /// Returns whether the node may exit on its own after any start, because its disk is
+    /// permanently damaged or it may not be a member.
     fn may_rightly_end(&self, node: &str) -> bool {
         self.is_damaged(node) || self.record(node, |node| node.may_end())
     }
 
-    /// Whether its disk was damaged for good.
+    /// Returns whether the node's disk is permanently damaged.
     pub(super) fn is_damaged(&self, node: &str) -> bool {
         self.disk(node).is_some_and(Disk::is_damaged)
     }
 
-    /// Waits until a node's process is gone and its end recorded.
+    /// Waits until a node's process has exited and the exit is recorded.
     ///
     /// # Errors
-    /// If it still runs after `bound`.
+    /// If the process is still running after `timeout`.
     pub async fn wait_gone(&self, node: &str, bound: Duration) -> Result<()> {
         let limit = Patience::with(bound, self.target(node).init_pid);
         while self.is_running(node) {
@@ -170,17 +171,18 @@ impl Cluster {
         Ok(())
     }
 
-    /// Kills every node and waits for their ends; they are expected.
+    /// Kills every node and waits for the processes to exit. These exits are not recorded as
+    /// findings.
     pub async fn stop_all(&self) {
         self.listen_no_more();
-        // A process that is taken out of its record is no finding when it ends.
+        // Removing a process from the node's state keeps its exit from being recorded.
         let stopping: Vec<Process> = self
             .nodes
             .iter()
             .filter_map(|node| self.record(&node.id, |node| node.process.take()))
             .collect();
         for Process { init_pid, .. } in &stopping {
-            // A node that ended this moment is as good as a killed one.
+            // Ignore errors: the node may have just exited.
             let _ =
                 squall_nemeses::process::signal(*init_pid, squall_nemeses::process::Signal::Kill);
         }
@@ -191,11 +193,11 @@ impl Cluster {
 
     async fn watch(self: Arc<Self>, node: String, mut child: Child, pump: JoinHandle<()>) {
         let status = child.wait().await.ok().and_then(|status| status.code());
-        // The log ends with the process; its tail belongs to the finding.
+        // Wait for the end of the log, because the finding includes its tail.
         let _ = tokio::time::timeout(LOG_BOUND, pump).await;
         let Some(code) = status else {
-            // The launcher mirrors its node's end in an exit code; killed itself, it says nothing
-            // about the node.
+            // The launcher passes the node's status on as its exit code. If the launcher itself was
+            // killed, the node's status is unknown.
             self.failure.send_replace(Some(format!("the launcher process of {node} was killed")));
             self.record(&node, |node| node.process = None);
             return;
@@ -204,10 +206,10 @@ impl Cluster {
             node.end = Some(describe_exit(code));
             node.process.take()
         });
-        // After `stop_all` nobody asks any more.
+        // `stop_all` has removed the process, so this exit is not recorded.
         let Some(ended) = ended else { return };
-        // Nodes share the disk with the recording. One that ends for want of room on it says
-        // nothing about the system.
+        // Nodes share the disk with the history. An exit caused by a full disk is not the system's
+        // fault.
         let asked_for = ended.exit_expected || ended.departs;
         let no_room = !asked_for && is_full(&self.places[&node].run_folder);
         let expected = asked_for || no_room;
@@ -224,7 +226,7 @@ impl Cluster {
         }
     }
 
-    /// Waits for `work`, but only for `grace` once a node has crashed. The run has failed then, and the
+    /// Awaits `work`, giving up `grace` after any node crashes. The run has failed by then, and the
     /// other nodes may wait for the dead one for ever.
     pub(crate) async fn unless_crashed<T>(
         &self,
@@ -243,7 +245,7 @@ impl Cluster {
     }
 }
 
-/// Whether the disk has too little room for anybody to go on.
+/// Returns whether the file system of `dir` has too little free space for the run to continue.
 pub(crate) fn is_full(folder: &Path) -> bool {
     rustix::fs::statvfs(folder)
         .is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_BYTES_MIN)

@@ -1,4 +1,4 @@
-//! Whether nodes are ready, as they say themselves.
+//! Polls nodes until they report that they are ready.
 
 use std::time::{Duration, Instant};
 
@@ -9,24 +9,24 @@ use super::Cluster;
 use crate::report::stdout::note;
 use crate::systems::NodeStatus;
 
-/// Pause between two questions to a node that is not ready yet: short against a start, long against
-/// a question. It grows with the time that was waited.
+/// Initial interval between readiness polls: short compared with a node start, long compared with a
+/// request. It grows with the time waited.
 const ASK_PAUSE: Duration = Duration::from_millis(10);
 
-/// Longest such pause: a node that hangs must not keep a processor busy.
+/// Maximum interval between readiness polls. Backing off keeps a hung node from occupying a CPU.
 const ASK_PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// How long a person waits, who has written how the node starts, until he hears why it takes so long.
+/// Delay after which the user is told why a node is not ready yet.
 const TOLD_AFTER: Duration = Duration::from_secs(8);
 
-/// How long a node may listen where nobody reaches it before that counts as a mistake.
+/// How long a node may listen on an unreachable address before that counts as a mistake.
 const MISPLACED_AFTER: Duration = Duration::from_secs(5);
 
 impl Cluster {
-    /// Asks a node until it is ready or the bound ends.
+    /// Polls a node until it is ready or `timeout` expires.
     ///
     /// # Errors
-    /// The last thing that was heard of it, if it did not become ready.
+    /// The node's last status or error message, if it did not become ready.
     pub async fn ask_ready(&self, node: &str, bound: Duration) -> Result<NodeStatus, String> {
         let began = Instant::now();
         let limit = Patience::with(bound, self.target(node).init_pid);
@@ -46,7 +46,7 @@ impl Cluster {
                 Err(error) => format!("{error:#}"),
             };
             let waited = began.elapsed();
-            // It may still move from one address to another while it starts.
+            // A node may still change its listening address while it starts.
             let misplaced = if misplaced_after.is_over() { self.misplaced(node) } else { None };
             let is_for_good = misplaced.as_ref().is_some_and(|found| found.for_good);
             let why = misplaced.map_or(said, |found| found.why);
@@ -61,13 +61,13 @@ impl Cluster {
         }
     }
 
-    /// Asks a node until it is ready or the bound ends, and records which. `at` is `start` or
-    /// `recovery`.
+    /// Polls a node until it is ready or `timeout` expires, and records the result. `phase` is
+    /// `start` or `recovery`.
     pub async fn wait_ready(&self, node: &str, at: &str, bound: Duration) -> Option<NodeStatus> {
         let began = Instant::now();
         let asked = self.ask_ready(node, bound).await;
         if asked.is_err() && self.is_damaged(node) && !self.is_running(node) {
-            return None; // it refused what a fault did to its disk, as it may
+            return None; // The node may refuse to start on a disk that a fault has damaged.
         }
         let reason = asked.as_ref().err().cloned();
         self.history.finding(Finding::Ready {
@@ -83,15 +83,16 @@ impl Cluster {
         Some(status)
     }
 
-    /// Takes note of a node's incarnation; `false` if it was seen before, so that the process
-    /// cannot have been started anew. A system that does not count its starts is always new.
+    /// Records a node's incarnation number. Returns `false` if it has not increased, which means
+    /// that the process was not restarted. Always returns `true` if the system does not count its
+    /// starts.
     pub fn saw_incarnation(&self, node: &str, incarnation: Option<u64>) -> bool {
         let Some(incarnation) = incarnation else { return true };
         let before = self.record(node, |node| node.incarnation.replace(incarnation));
         before.is_none_or(|before| before < incarnation)
     }
 
-    /// How a node's process ended that does not run.
+    /// Describes how the process of a stopped node exited.
     pub(crate) fn how_it_ended(&self, node: &str) -> String {
         self.record(node, |node| node.end.clone()).map_or_else(
             || "its process is not running".into(),

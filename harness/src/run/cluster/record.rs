@@ -1,111 +1,113 @@
-//! What is known of one node: its process, and how it came into the cluster or went.
+//! Tracks the state of one node: its process, and its progress in joining or leaving the cluster.
 //!
-//! What a cluster that changes its members does to nodes that come and go is no finding against it:
-//! it may refuse a node that is not in yet, and end one that is out.
+//! During a membership change, a cluster may refuse a node that has not joined yet and stop one
+//! that was removed. Such exits are not counted as failures of the system.
 
 use tokio::task::JoinHandle;
 
 use crate::systems::{Entry, Member};
 
-/// One node. Where nodes are announced before they run, it says how far it is with that.
+/// The process and membership state of one node. Some systems require a node to be announced to the
+/// cluster before it starts.
 #[derive(Debug, Default)]
 pub(crate) struct Record {
-    /// Its process, while it runs.
+    /// The node's process, while it is running.
     pub(super) process: Option<Process>,
-    /// Whether it ran at any time, so that it has data.
+    /// Whether the node has ever run, and therefore has data.
     pub(super) has_run: bool,
-    /// How its last process ended.
+    /// Exit status of the node's last process.
     pub(super) end: Option<String>,
-    /// The last incarnation that it told.
+    /// The last incarnation number that the node reported.
     pub(super) incarnation: Option<u64>,
-    /// How it entered last a cluster that served.
+    /// Details of the node's most recent join to a running cluster.
     entry: Option<Entry>,
-    /// It was announced, or may have been, and was not started since.
+    /// The node was, or may have been, announced to the cluster and has not been started since.
     is_announced: bool,
-    /// It was started to enter, and never served since.
+    /// The node was started in order to join and has not served yet.
     is_entering: bool,
-    /// It is no member, or was announced and does not vote yet.
+    /// The node is not a member, or was announced and does not vote yet.
     is_out: bool,
-    /// Nobody knows whether it was taken out.
+    /// A removal of the node was requested, and its outcome is unknown.
     is_doubtful: bool,
-    /// A fault asked at any time that it comes or goes.
+    /// A fault has at some point asked the node to join or leave.
     is_touched: bool,
 }
 
-/// The process of a node.
+/// The running process of a node.
 #[derive(Debug)]
 pub(super) struct Process {
     pub(super) init_pid: u32,
-    /// Set before a fault ends the process, so that its end is no finding against the system.
+    /// Set before a fault terminates the process, so that the exit does not count as a crash.
     pub(super) exit_expected: bool,
-    /// It is to be no member any more, and may end by itself at any time from then on.
+    /// The node is being removed from the cluster, and may exit on its own at any time.
     pub(super) departs: bool,
     pub(super) watcher: JoinHandle<()>,
 }
 
 impl Record {
-    /// Says that it was announced, or may have been: what the cluster then knows of it never ran.
+    /// Records that the node was, or may have been, announced as a member that has not run yet.
     pub(crate) fn announce(&mut self) {
         self.is_announced = true;
     }
 
-    /// Whether what the cluster knows of it, if it knows it, never ran.
+    /// Returns whether the node was announced but has not been started since.
     pub(crate) fn never_ran(&self) -> bool {
         self.is_announced
     }
 
-    /// Lets it enter among `members`, with nothing, when it is started next.
+    /// Makes the node's next start a join to `members`, as a new member with no data.
     pub(crate) fn begin_life(&mut self, members: Vec<Member>) {
         self.entry = Some(Entry { life: self.life() + 1, members });
         self.is_announced = false;
-        // The cluster knows it as another one than the one that may be taken out yet.
+        // The node joins under a new identity, so a pending removal of the old one does not affect
+        // it.
         self.is_doubtful = false;
         self.is_entering = true;
     }
 
-    /// How it entered last, if it ever did.
+    /// Returns the details of the node's most recent join, if it has ever joined.
     pub(super) fn entry(&self) -> Option<&Entry> {
         self.entry.as_ref()
     }
 
-    /// Counts its entries.
+    /// Returns how many times the node has been prepared to join.
     pub(crate) fn life(&self) -> u32 {
         self.entry.as_ref().map_or(0, |entry| entry.life)
     }
 
-    /// Says that it is a member that votes. If it ends, it comes back with what it has.
+    /// Records that the node is a voting member, which keeps its data across restarts.
     pub(crate) fn votes(&mut self) {
         self.is_out = false;
     }
 
-    /// Says that it votes and serves.
+    /// Records that the node votes and serves.
     pub(super) fn has_entered(&mut self) {
         self.is_entering = false;
         self.is_out = false;
     }
 
-    /// Says that whatever was asked about it has come about by now, or never will.
+    /// Records that any pending removal has either completed or never will.
     pub(super) fn settle(&mut self) {
         self.is_doubtful = false;
     }
 
-    /// Whether it was started to enter, and never served since.
+    /// Returns whether the node was started in order to join and has not served yet.
     pub(crate) fn is_entering(&self) -> bool {
         self.is_entering
     }
 
-    /// Says that a fault asks that it comes or goes, so that the end of the run must show where it
-    /// is.
+    /// Records that a fault asked the node to join or leave, so its membership is checked at the
+    /// end.
     pub(crate) fn touch(&mut self) {
         self.is_touched = true;
     }
 
-    /// Whether a fault asked at any time that it comes or goes.
+    /// Returns whether a fault has ever asked the node to join or leave.
     pub(super) fn is_touched(&self) -> bool {
         self.is_touched
     }
 
-    /// Says that it is no member, and that the cluster knows nothing of it any more.
+    /// Records that the node is not a member and that the cluster has forgotten it.
     pub(crate) fn has_left(&mut self) {
         self.is_out = true;
         self.is_announced = false;
@@ -113,22 +115,21 @@ impl Record {
         self.is_doubtful = false;
     }
 
-    /// Says that nobody knows whether it was taken out.
+    /// Records that a removal of the node has an unknown outcome.
     pub(crate) fn may_have_left(&mut self) {
         self.is_doubtful = true;
     }
 
-    /// Whether nobody knows whether it was taken out.
     pub(crate) fn is_doubtful(&self) -> bool {
         self.is_doubtful
     }
 
-    /// Whether it is out: whatever folder it has, it is not started on it again.
+    /// Returns whether the node is outside the cluster. It is then never restarted on its old data.
     pub(crate) fn is_out(&self) -> bool {
         self.is_out
     }
 
-    /// Whether it may end by itself, because it is not in, or perhaps not.
+    /// Returns whether the node may exit on its own because it is not, or may not be, a member.
     pub(super) fn may_end(&self) -> bool {
         self.is_entering || self.is_out || self.is_doubtful
     }

@@ -1,5 +1,5 @@
-//! Which program serves clients at a node. The command of a cluster file may start a wrapper, and that
-//! another program, which is the one that a verdict is about.
+//! Identifies the program that serves clients on a node. A cluster file's command may start a
+//! wrapper, but the verdict is about the program that the wrapper runs.
 
 use std::fs;
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use super::listens::sockets_at;
 use crate::systems::program::{Serving, sha256};
 
 impl Cluster {
-    /// The program whose process listens at a node's port; `None` if nobody can tell.
+    /// Returns the program that listens on the node's port, or `None` if it cannot be determined.
     pub(crate) fn serving(&self, node: &str) -> Option<Serving> {
         let sockets = sockets_at(self.target(node).init_pid?, self.system.port()?);
         let processes = fs::read_dir("/proc").ok()?.flatten().filter_map(|entry| {
@@ -22,14 +22,14 @@ impl Cluster {
                 .filter_map(|file| fs::read_link(file.path()).ok())
                 .any(|file| sockets.iter().any(|socket| file.as_os_str() == socket.as_str()))
         };
-        // Workers share the socket of the process that made them.
+        // Workers inherit their parent's socket, so take the lowest pid.
         let (_, process) = processes.filter(|(_, process)| holds(process)).min()?;
         let args = fs::read(process.join("cmdline")).ok()?;
         let args = args.split(|byte| *byte == 0).filter(|arg| !arg.is_empty());
         let exe = process.join("exe");
         Some(Serving {
             path: fs::read_link(&exe).ok()?,
-            // The file itself, even if another one stands at its place by now.
+            // Hash via `/proc/PID/exe`, which is the running binary even if the file was replaced.
             sha256: sha256(&exe).ok()?,
             args: args.map(|arg| String::from_utf8_lossy(arg).into_owned()).collect(),
         })

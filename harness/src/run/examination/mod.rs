@@ -1,9 +1,9 @@
-//! `squall doctor FILE`: whether the client of a cluster file tells the truth, found out before anybody
-//! trusts a verdict.
+//! The client self-test of `squall doctor FILE`. It checks that a cluster file's client reports
+//! outcomes truthfully, which every verdict depends on.
 //!
-//! An error is told only where it is proved by its effect: a write that was called failed is in the
-//! store, a request went out again after its answer was lost. All else is a note, since correct
-//! clients follow redirects, and some stores keep nothing.
+//! A step reports an error only if an effect proves it: a write reported as failed is in the store,
+//! or a request was resent after its response was lost. Anything else is only a note, because
+//! correct clients follow redirects and some stores persist nothing.
 
 mod relay;
 mod restarts;
@@ -17,37 +17,37 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::steps::examine;
 
-/// What was found out about one thing.
+/// One step of the client self-test and its outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Found {
-    /// What was tried, in a few words.
+    /// The property that the step tests.
     pub(crate) tried: String,
     pub(crate) result: Result,
 }
 
-/// The result of one step.
+/// The outcome of one step of the client self-test.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Result {
-    /// As it should be.
+    /// The property holds.
     Fine,
-    /// Proved to be wrong: what happened, and how to mend it.
+    /// The property is provably violated. The message says what happened and how to fix it.
     Wrong(String),
-    /// Worth knowing, and perhaps meant so.
+    /// A remark on behaviour that may be intentional.
     Note(String),
-    /// Not to be found out here, and why.
+    /// The step could not be carried out, for the given reason.
     NotExamined(String),
-    /// Not observed, and why; a correct store may never show it.
+    /// The behaviour was not observed, for the given reason. A correct store may never show it.
     NotObserved(String),
 }
 
 impl Found {
-    /// Whether it was not found out.
+    /// Returns whether the step could not be carried out.
     pub(crate) fn is_open(&self) -> bool {
         matches!(self.result, Result::NotExamined(_))
     }
 
-    /// Whether it was not observed, which may be as the store is meant to be.
+    /// Returns whether the behaviour was not observed, which may be correct for this store.
     pub(crate) fn is_unobserved(&self) -> bool {
         matches!(self.result, Result::NotObserved(_))
     }

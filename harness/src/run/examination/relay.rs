@@ -1,5 +1,5 @@
-//! A relay between one client and one node: it sees an operation's own key pass, and loses or delays
-//! the answer if it is told to.
+//! A TCP proxy between one client and one node. It detects requests that contain a given key, and
+//! can drop or delay their responses.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -14,46 +14,44 @@ use tokio::task::JoinHandle;
 
 use crate::tasks;
 
-/// An address that only this relay has, among the clients.
+/// A loopback address that only the relay uses in the clients' network namespace.
 pub(super) const ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 77);
 
-/// A request whose key passes in several pieces is one request: what comes later on the same
-/// connection than this is another.
+/// Occurrences of the key on one connection within this time count as a single request.
 const SAME_REQUEST: Duration = Duration::from_millis(50);
 
-/// What becomes of the answer to the request that carries the key.
+/// What the relay does with the response to a request that contains the watched key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Answer {
-    /// It is passed on.
     Passes,
-    /// It is lost, and the connection stays open.
+    /// Drops the response and keeps the connection open.
     IsLost,
-    /// It is lost, and the connection is closed.
+    /// Drops the response and closes the connection.
     IsCutOff,
-    /// It is passed on so much later.
+    /// Forwards the response after this delay.
     IsLate(Duration),
 }
 
-/// What is watched for, and what was seen.
+/// The key that the relay watches for, and the matching traffic seen so far.
 #[derive(Debug)]
 struct Watch {
-    /// The key as it may stand in a request.
+    /// Byte patterns of the key, in plain text and in base64.
     words: Vec<Vec<u8>>,
     answer: Answer,
-    /// When a request with the key passed.
+    /// Time of each request that contained the key.
     passed: Vec<Instant>,
-    /// When the first bytes of the answer came back.
+    /// Time at which the first bytes of a response arrived.
     answered: Option<Instant>,
 }
 
-/// A relay to one node.
+/// A TCP proxy in front of one node.
 pub(super) struct Relay {
     watch: Arc<Mutex<Watch>>,
     accepting: JoinHandle<()>,
 }
 
 impl Relay {
-    /// Listens at the node's own port.
+    /// Starts a relay to `node_addr`, listening on the same port at the relay's address.
     pub(super) async fn open(to: SocketAddr) -> std::io::Result<Relay> {
         let listener = TcpListener::bind((ADDRESS, to.port())).await?;
         let watch =
@@ -64,7 +62,8 @@ impl Relay {
             while let Ok((client, _)) = listener.accept().await {
                 let watch = Arc::clone(&shared);
                 tasks::spawn(async move {
-                    // A node that is not there closes the client's connection, as it would itself.
+                    // If the node is unreachable, dropping the client's connection passes the
+                    // failure on.
                     if let Ok(node) = TcpStream::connect(to).await {
                         relay(client, node, watch).await;
                     }
@@ -74,9 +73,11 @@ impl Relay {
         Ok(Relay { watch, accepting })
     }
 
-    /// Watches for this key from now on.
+    /// Starts watching for `key` and applying `action` to its responses. Resets earlier
+    /// observations.
     pub(super) fn watch_for(&self, key: &str, answer: Answer) {
-        // In base64 a text begins at one of three places; what lies wholly within it is the same.
+        // Base64 encodes the key differently at each of three alignments. Keep only the characters
+        // that do not depend on neighbouring bytes.
         let shifted = |shift: usize| {
             let encoded = BASE64_STANDARD.encode(format!("{}{key}", " ".repeat(shift)));
             let begin = (shift * 8).div_ceil(6);
@@ -87,12 +88,12 @@ impl Relay {
         *lock(&self.watch) = Watch { words, answer, passed: Vec::new(), answered: None };
     }
 
-    /// How many requests with the key have passed.
+    /// Returns the number of requests seen that contained the key.
     pub(super) fn n_passed(&self) -> usize {
         lock(&self.watch).passed.len()
     }
 
-    /// How long the node took for the first of them.
+    /// Returns how long the node took to respond to the first request with the key.
     pub(super) fn node_took(&self) -> Option<Duration> {
         let watch = lock(&self.watch);
         Some(watch.answered?.duration_since(*watch.passed.first()?))
@@ -112,7 +113,7 @@ fn lock(watch: &Mutex<Watch>) -> MutexGuard<'_, Watch> {
 async fn relay(client: TcpStream, node: TcpStream, watch: Arc<Mutex<Watch>>) {
     let _ = (client.set_nodelay(true), node.set_nodelay(true));
     let ((from_client, to_client), (from_node, to_node)) = (client.into_split(), node.into_split());
-    // The key's request went over this connection.
+    // Whether a request with the key was sent on this connection.
     let carries = Arc::new(Mutex::new(false));
     let requests = requests(from_client, to_node, Arc::clone(&watch), Arc::clone(&carries));
     tokio::select! {
@@ -153,7 +154,7 @@ async fn requests(
         }
     }
     let _ = node.shutdown().await;
-    // The answer may still be on its way.
+    // Keep the connection open, because the response may still be on its way.
     std::future::pending().await
 }
 
@@ -209,7 +210,7 @@ mod tests {
                 let mut client =
                     TcpStream::connect((ADDRESS, to.port())).await.expect("it listens");
                 let (mut served, _) = node.accept().await.expect("it connects");
-                // In two pieces, as a network may cut it.
+                // Send the request in two pieces, as a network might deliver it.
                 let (first, rest) = text.as_bytes().split_at(text.len() / 2);
                 for part in [first, rest] {
                     client.write_all(part).await.expect("it takes a request");

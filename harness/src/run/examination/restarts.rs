@@ -1,4 +1,4 @@
-//! The steps of an examination that kill nodes: a restart of the whole cluster, and a failover.
+//! The client self-test steps that kill nodes: a restart of the whole cluster, and a failover.
 
 use std::time::Instant;
 
@@ -11,7 +11,7 @@ use super::steps::{Bench, PAUSE, SETTLES};
 use crate::systems::Member;
 
 impl Bench<'_> {
-    /// Kills all nodes, starts them again, and reads what was acknowledged before.
+    /// Checks that an acknowledged write survives killing and restarting all nodes.
     pub(super) async fn killed(&self) -> Result {
         let key = "squall-durable";
         let mut client = self.client(&self.member, "durable");
@@ -35,7 +35,7 @@ impl Bench<'_> {
                 let mut client = self.client(member, "after");
                 match self.ask(&mut *client, &Operation::read(key)).await {
                     Outcome::Ok(Seen::Number(9)) => {
-                        let _ = self.times.returns.set(began.elapsed()); // Once in a run.
+                        let _ = self.times.returns.set(began.elapsed()); // Set only once per run.
                         return Result::Fine;
                     }
                     Outcome::Ok(seen) => {
@@ -64,9 +64,9 @@ impl Bench<'_> {
         }
     }
 
-    /// Kills the leader, and waits until another node leads and takes a write. `None` if the file names
-    /// no leader, or the cluster is too small for a failover. `is_declared` says that the file has
-    /// `takes_over`.
+    /// Checks that another node takes over and accepts a write after the leader is killed. Returns
+    /// `None` if the store has no leader or is too small. `is_declared` means that the cluster file
+    /// sets `takes_over`.
     pub(super) async fn successor(&self, is_declared: bool) -> Option<Result> {
         let members = self.cluster.members();
         if !self.has_leaders || members.len() < if is_declared { 2 } else { 3 } {
@@ -97,14 +97,15 @@ impl Bench<'_> {
             });
         };
         let (limit, write) = (Patience::of_all(self.wait), Operation::write("squall-successor", 4));
-        // Where the leader serves no clients, they write through another node.
+        // If the new leader serves no clients, write through another node.
         let serves =
             |member: &&Member| self.cluster.system().serves_clients(member) && *member != leader;
         let writer = std::iter::once(successor).chain(members).find(serves).unwrap_or(successor);
         while !limit.is_over() && self.cluster.is_running(&writer.id) {
             let mut client = self.client(writer, "successor");
             if matches!(self.ask(&mut *client, &write).await, Outcome::Ok(_)) {
-                let _ = self.times.takes_over.set(began.elapsed()); // A run kills one leader.
+                // Only one leader is killed per run.
+                let _ = self.times.takes_over.set(began.elapsed());
                 return Some(Result::Fine);
             }
             tokio::time::sleep(PAUSE).await;
@@ -116,7 +117,7 @@ impl Bench<'_> {
         )))
     }
 
-    /// Waits until a running node other than `except` leads.
+    /// Waits until a running node other than `except` is leader. Returns `None` on timeout.
     async fn await_leader(&self, except: Option<&Member>) -> Option<&Member> {
         let limit = Patience::of_all(self.wait);
         loop {
@@ -136,7 +137,7 @@ impl Bench<'_> {
         }
     }
 
-    /// `within 45 s; …`, with the way to wait longer.
+    /// Returns text such as `within 45 s`, with advice on how to wait longer.
     fn within(&self) -> String {
         let seconds = self.wait.as_secs();
         format!("within {seconds} s (use `--wait {}s` to wait longer)", seconds.max(1) * 3)

@@ -1,4 +1,5 @@
-//! The steps of an examination, on a healthy cluster of the file's own.
+//! The steps of the client self-test, which runs against a healthy cluster started from the cluster
+//! file.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,31 +18,30 @@ use crate::run::cluster::Cluster;
 use crate::systems::Member;
 use crate::systems::cluster_file::CUT_SHORT;
 
-/// How long an operation may take, as a client is told.
+/// The operation timeout that is passed to the client.
 const LIMIT: Duration = Duration::from_secs(1);
 
-/// How long a client may take until it is ready to ask.
+/// Time allowed for a client to become ready to send a request.
 const READY: Duration = Duration::from_secs(10);
 
-/// How long what is in a store may take to be seen, and a hidden retry to come.
+/// Time allowed for a written value to become visible.
 pub(super) const SETTLES: Duration = Duration::from_secs(3);
 
-/// Between two looks.
 pub(super) const PAUSE: Duration = Duration::from_millis(50);
 
-/// A client whose own share of an operation is longer hides what a store does meanwhile.
+/// Client overhead per operation above which short consistency violations can be hidden.
 const OWN_SHARE_MAX: Duration = Duration::from_millis(10);
 
-/// Operations whose time is taken.
+/// Number of operations in each latency measurement.
 const TIMED: u64 = 15;
 
-/// How long Linux waits with the acknowledgement of a packet, and a little more: who sends the rest
-/// of a message only after it waits as long (`TCP_DELACK_MIN`, RFC 896 and RFC 1122).
+/// Latencies typical of Nagle's algorithm waiting for Linux's 40 ms delayed ACK (`TCP_DELACK_MIN`,
+/// RFC 896 and RFC 1122).
 const DELAYED: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(39)..=Duration::from_millis(48);
 
-/// Examines the client of a cluster that serves. A restart and a failover may each take as long as the
-/// recovery bound of the plan.
+/// Runs the client self-test against a running cluster. A restart and a failover may each take as
+/// long as the plan's recovery bound.
 pub(crate) async fn examine(cluster: &Arc<Cluster>, plan: &Plan) -> Vec<Found> {
     let (port, said) = (plan.system.port(), plan.system.settings().rhythm());
     let wait = Duration::from_millis(plan.timing.recovery_bound_ms);
@@ -125,7 +125,7 @@ fn found(tried: &str, result: Result) -> Found {
     Found { tried: tried.into(), result }
 }
 
-/// The node that leads, or the first, of those that serve clients.
+/// Returns the leader if it serves clients, and otherwise the first node that does.
 async fn serving(cluster: &Cluster) -> Member {
     let system = cluster.system();
     let mut serving = cluster.members().iter().filter(|member| system.serves_clients(member));
@@ -137,22 +137,22 @@ async fn serving(cluster: &Cluster) -> Member {
     serving.next().unwrap_or(&cluster.members()[0]).clone()
 }
 
-/// A cluster with a relay before one of its nodes.
+/// The cluster under the client self-test, with a relay in front of one node.
 pub(super) struct Bench<'a> {
     pub(super) cluster: &'a Arc<Cluster>,
     pub(super) member: Member,
-    /// The same node as clients see it who go through the relay.
+    /// The same node as `member`, but addressed through the relay.
     through: Member,
     relay: Relay,
     pub(super) times: Times,
-    /// How long a restart or a failover may take.
+    /// Time allowed for a restart or a failover.
     pub(super) wait: Duration,
-    /// Whether the cluster file has `leader`.
+    /// Whether the cluster file sets `leader`.
     pub(super) has_leaders: bool,
 }
 
 impl Bench<'_> {
-    /// A client of its own for each step: none inherits what another one has in mind.
+    /// Creates a fresh client, so that no step inherits connections or state from another.
     pub(super) fn client(&self, member: &Member, name: &str) -> Box<dyn StoreClient> {
         self.cluster.system().client(member, name)
     }
@@ -169,7 +169,8 @@ impl Bench<'_> {
         }
     }
 
-    /// Reads a key at the node itself until it holds `value`; what it held last, if it never does.
+    /// Reads `key` directly from `member` until it has `value`. On timeout, returns the last
+    /// result.
     async fn sees(
         &self,
         member: &Member,
@@ -214,7 +215,7 @@ impl Bench<'_> {
         Result::Fine
     }
 
-    /// Whether what a client asks passes the relay that it is told to ask.
+    /// Checks that the client sends its requests to the address that it is given, here the relay's.
     async fn reaches(&self) -> Result {
         let key = "squall-way";
         self.relay.watch_for(key, Answer::Passes);
@@ -234,7 +235,7 @@ impl Bench<'_> {
         }
     }
 
-    /// A write whose answer is lost may have happened, and must not be sent again.
+    /// Checks that a write whose response is lost is reported as unknown and is not resent.
     async fn lost(&self, answer: Answer) -> Result {
         let key = if answer == Answer::IsLost { "squall-lost" } else { "squall-cut-off" };
         self.relay.watch_for(key, answer);
@@ -242,7 +243,7 @@ impl Bench<'_> {
         let began = Instant::now();
         let outcome = self.ask(&mut *client, &Operation::write(key, 5)).await;
         let took = began.elapsed();
-        // Who goes on by itself does so soon; the process is still there.
+        // Keep the client alive briefly, to catch a retry in the background.
         tokio::time::sleep(LIMIT).await;
         let passed = self.relay.n_passed();
         if passed == 0 {
@@ -274,7 +275,7 @@ impl Bench<'_> {
         }
     }
 
-    /// An answer that comes after its operation was given up.
+    /// Checks that a response that arrives after its timeout is not taken for the next response.
     async fn late(&self) -> Result {
         for (key, value) in [("squall-late", 11), ("squall-next", 22)] {
             let mut client = self.client(&self.member, "late-writer");
@@ -307,7 +308,7 @@ impl Bench<'_> {
         }
     }
 
-    /// How much longer an operation takes for the client than for the node.
+    /// Checks how much latency the client adds to the node's own response time.
     async fn own_share(&self) -> Result {
         let mut client = self.client(&self.through, "timed");
         let mut shares = Vec::new();
@@ -335,7 +336,7 @@ impl Bench<'_> {
         }
     }
 
-    /// Whether reads take the 40 ms of a delayed acknowledgement.
+    /// Checks whether reads take the 40 ms of a TCP delayed acknowledgement.
     async fn delayed(&self) -> Result {
         let mut client = self.client(&self.member, "delayed");
         let mut times = Vec::new();
@@ -378,7 +379,7 @@ impl Bench<'_> {
                     redirecting.push(&*member.id);
                     continue;
                 }
-                // It refuses, as a replica may.
+                // A replica may refuse reads.
                 _ => {
                     silent.push(&*member.id);
                     continue;
@@ -408,8 +409,8 @@ impl Bench<'_> {
     }
 }
 
-/// Whether nearly all of these times are those of a delayed acknowledgement. Programs that are slow
-/// by themselves are not so regular.
+/// Returns whether at least 80 % of `times` match a delayed ACK. A merely slow program is less
+/// regular.
 fn are_delayed(times: &[Duration]) -> bool {
     let n_delayed = times.iter().filter(|took| DELAYED.contains(took)).count();
     !times.is_empty() && n_delayed * 5 >= times.len() * 4

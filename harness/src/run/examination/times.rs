@@ -1,4 +1,5 @@
-//! How long a store takes to come back, and to replace a leader: what its faults are measured by.
+//! Compares a store's measured restart and failover times with those in its cluster file, which
+//! determine how long faults last.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -7,21 +8,21 @@ use super::Result;
 use crate::parse::duration::format_time_ms;
 use crate::systems::rhythm::Rhythm;
 
-/// Another time may be a quarter longer, and then is rounded up to this.
+/// Suggested times get a 25 % margin and are then rounded up to a multiple of this.
 const GRAIN_MS: u64 = 500;
 
-/// What was measured on the way.
+/// The restart and failover times measured during the client self-test.
 #[derive(Debug, Default)]
 pub(super) struct Times {
-    /// From the start of nodes that were killed until one serves.
+    /// Time from restarting the killed nodes until one of them serves.
     pub(super) returns: OnceLock<Duration>,
-    /// From the end of a leader until another one serves.
+    /// Time from killing the leader until a write succeeds again.
     pub(super) takes_over: OnceLock<Duration>,
 }
 
 impl Times {
-    /// The fields to write, if the file does not have them, or has others. `needs_takeover` says that
-    /// the store has a leader to replace.
+    /// Suggests the timing fields that the cluster file lacks or sets too low. `needs_takeover`
+    /// means that the store has a leader to replace.
     pub(super) fn compared(&self, said: Option<Rhythm>, needs_takeover: bool) -> Result {
         let fields = [
             ("returns", &self.returns, said.map(|said| said.returns_ms)),
@@ -29,7 +30,7 @@ impl Times {
         ];
         let missing = fields.iter().filter_map(|(name, measured, said)| {
             let measured_ms = u64::try_from(measured.get()?.as_millis()).ok()?;
-            // What takes no time worth speaking of need not be said.
+            // A declared time is sufficient if it is at least the measured one.
             let is_said = said.is_some_and(|said| said > 0 && measured_ms <= said);
             (!is_said).then(|| format!("{name} = \"{}\"", in_file(measured_ms)))
         });
@@ -54,7 +55,7 @@ impl Times {
     }
 }
 
-/// A time as a cluster file has it, with a margin.
+/// Formats a measured time, with a safety margin, in the syntax of a cluster file.
 fn in_file(measured_ms: u64) -> String {
     format_time_ms((measured_ms * 5 / 4).max(1).next_multiple_of(GRAIN_MS))
 }

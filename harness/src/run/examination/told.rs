@@ -1,4 +1,5 @@
-//! What a healthy store says when it does not do a write, and how Squall takes it.
+//! Collects the errors with which a healthy store rejects writes, and advises on whether they
+//! should count as failed or unknown.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -9,16 +10,16 @@ use super::Result;
 use super::steps::Bench;
 use crate::systems::cluster_file::TOLD_ERROR;
 
-/// Writes by which an error that comes now and then is heard.
+/// Number of test writes; enough to see an intermittent error.
 const WRITES: i64 = 100;
 
-/// How long they may take together.
+/// Time limit for all test writes together.
 const BOUND: Duration = Duration::from_secs(4);
 
-/// How often a write is tried that others build upon.
+/// Maximum attempts for a write on which a self-test step depends.
 const TRIES: u32 = 8;
 
-/// Words of errors after which a write may still be done.
+/// Phrases that indicate a timeout, after which a write may still take effect.
 const OF_TIME: [&str; 9] = [
     "timeout",
     "time-out",
@@ -31,11 +32,11 @@ const OF_TIME: [&str; 9] = [
     "cancelled",
 ];
 
-/// Statuses that say the same: request time-out, gateway time-out.
+/// HTTP statuses that indicate a timeout: Request Timeout and Gateway Timeout.
 const STATUSES_OF_TIME: [&str; 2] = ["http-408", "http-504"];
 
 impl Bench<'_> {
-    /// Writes a value, again if the store does not take it at once.
+    /// Writes a value, retrying a few times if it does not succeed.
     pub(super) async fn write(
         &self,
         client: &mut dyn StoreClient,
@@ -52,7 +53,8 @@ impl Bench<'_> {
         outcome
     }
 
-    /// Whether the store answers writes by errors that nobody has explained.
+    /// Checks whether the healthy store answers writes with errors that are recorded as unknown
+    /// outcomes.
     pub(super) async fn told(&self) -> Result {
         let mut client = self.client(&self.member, "told");
         let (began, mut told, mut is_any_done) = (Instant::now(), BTreeMap::new(), false);
@@ -75,12 +77,12 @@ impl Bench<'_> {
     }
 }
 
-/// What an unknown write of a healthy cluster asks of the person who wrote the cluster file.
+/// Returns advice for the cluster file's author about an error that left a write's outcome unknown.
 fn explained(note: &ErrorNote) -> Option<String> {
     let said = note.message.trim();
     let (is_http, is_answer) = (note.kind.starts_with("http-"), note.kind == "unknown");
     if !(note.kind == TOLD_ERROR || is_http || is_answer) {
-        return None; // There was no answer.
+        return None; // The store did not respond at all.
     }
     let lower = said.to_lowercase();
     let is_late = STATUSES_OF_TIME.contains(&&*note.kind);

@@ -1,4 +1,4 @@
-//! Plays the schedule: each fault from its time to its heal.
+//! Executes the fault schedule, running each fault from its scheduled time to its heal.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use crate::systems::cluster_file::OwnFaults;
 
 /// Injects and heals faults, and records their stages.
 pub(crate) struct Engine {
-    /// What the faults in force ask for.
+    /// The active faults and the state that they request.
     pub(super) world: Arc<Mutex<World>>,
     pub(super) mechanisms: Vec<Arc<dyn Injector>>,
     pub(super) membership: Arc<Membership>,
@@ -40,7 +40,7 @@ pub(crate) struct Engine {
 }
 
 impl Engine {
-    /// An engine that has done nothing yet.
+    /// Creates an engine with no active faults.
     pub(crate) fn new(
         cluster: &Arc<Cluster>,
         network: &Arc<Network>,
@@ -66,12 +66,12 @@ impl Engine {
         })
     }
 
-    /// Plays the whole schedule, from the beginning of the load to the end of the storm. Dropping
-    /// the future leaves faults in force: call [`Engine::heal_all`] afterwards, always.
+    /// Executes the whole schedule, from the start of the load to the end of the fault phase.
+    /// Dropping the future leaves faults active, so always call [`FaultEngine::heal_all`]
+    /// afterwards.
     ///
     /// # Errors
-    /// When a mechanism fails. A fault that does not take effect is no error but a probe that says
-    /// so.
+    /// If a mechanism fails. A fault that has no effect is not an error; its probe records that.
     pub(crate) async fn play(
         self: &Arc<Self>,
         schedule: &[Injection],
@@ -91,18 +91,18 @@ impl Engine {
         Ok(())
     }
 
-    /// Waits until no fault is half injected or half healed, and keeps all of them as they are. The
-    /// schedule must not be played any more.
+    /// Waits until no fault is half injected or half healed, and freezes all faults while the guard
+    /// is held. The schedule must no longer be running.
     pub(crate) async fn stand_still(&self) -> MutexGuard<'_, World> {
         self.world.lock().await
     }
 
-    /// Looks for what is left of any fault when all were healed, before everything is read once
-    /// more. Each heal proved what it ended. This looks at links and nodes as they are, so it finds
-    /// what no heal knew of.
+    /// Checks that no fault remains after all were healed, before the final reads. Each heal
+    /// verifies only its own fault; this inspects the links and nodes as they are.
     ///
     /// # Errors
-    /// Names what is left: a failure of the harness, since what the system then did is not its own.
+    /// If a fault remains. That is a harness failure, since the system's behaviour could be due to
+    /// it.
     pub(crate) async fn final_check(&self) -> Result<()> {
         for mechanism in &self.mechanisms {
             if let Some(left) = mechanism.find_leftover().await? {
@@ -112,14 +112,14 @@ impl Engine {
         Ok(())
     }
 
-    /// One fault from its time to its heal.
+    /// Waits for one fault's time and trigger, injects it, holds it and heals it.
     async fn live(self: Arc<Self>, injection: Injection, times: Times) -> Result<()> {
         let Times { began, end, last } = times;
         let lasts = Duration::from_millis(injection.for_ms);
         tokio::time::sleep_until(began + Duration::from_millis(injection.at_ms)).await;
         let mut event = match &injection.when {
             None if injection.asks().leader => {
-                // As for an event: so long that it can still stay as long as it should.
+                // As with a trigger, wait only while the fault can still last its full duration.
                 self.targets.await_leader(end - lasts).await;
                 None
             }
@@ -134,10 +134,11 @@ impl Engine {
             },
         };
         if injection.fault.mechanism() == Mechanism::System {
-            // The nodes are asked to do it, and one at its gate does nothing.
+            // The nodes must carry out this fault themselves, which a node held at its gate cannot
+            // do.
             event.iter_mut().for_each(Event::free_node);
         }
-        // Until its end, so that the nodes of an upgrade restart one after another.
+        // Hold the turn until the heal, so that the nodes of an upgrade restart one at a time.
         let turn = match self.targets.versions() {
             Some(versions) => versions.turn(&injection.fault).await,
             None => None,
@@ -148,7 +149,7 @@ impl Engine {
         if let (Some(turn), Injected::As(..)) = (&turn, &injected) {
             turn.change_program();
         }
-        // A node that was kept at the event goes on, into the fault.
+        // Release the node that the trigger held, so that it runs into the fault.
         let packet = match event {
             Some(event) => event.let_go().await,
             None => None,
@@ -156,8 +157,9 @@ impl Engine {
         match injected {
             Injected::Not => Ok(()),
             Injected::As(resolved, since, secession) => {
-                // It lasts as long as planned, however long it waited for its role and its turn,
-                // but never past the storm for that, unless it came after it.
+                // The fault lasts as long as planned, however long it waited for its target and its
+                // turn. That wait does not extend it past the fault phase, unless it started after
+                // the phase.
                 let until = match last {
                     Some(_) if since >= end => since + lasts,
                     _ => (since + lasts).min(end.max(due + lasts)),
@@ -178,7 +180,7 @@ impl Engine {
         }
     }
 
-    /// What applies and proves such a fault.
+    /// Returns the injector that applies and verifies `fault`.
     pub(super) fn mechanism_of(&self, fault: &Fault) -> Result<&dyn Injector> {
         let part = fault.mechanism();
         let found = self.mechanisms.iter().find(|mechanism| mechanism.parts().contains(&part));
@@ -187,10 +189,10 @@ impl Engine {
             .with_context(|| format!("this run cannot inject faults of type {part:?}"))
     }
 
-    /// Applies what all faults in force ask for now, but for what only the system can do. They
-    /// asked for `before` until now.
+    /// Changes the cluster from the state `before` to the state that the active faults request.
+    /// Changes that only the system itself can make are not included.
     pub(super) async fn apply(&self, before: State, world: &World) -> Result<Update> {
-        // For the progress bar.
+        // The progress bar shows this count.
         self.network.faults_in_force.store(world.active().count() as u64, Ordering::Relaxed);
         let after = world.desired();
         let change = self.membership.without_departed(after.change_from(&before), &after);
@@ -205,27 +207,27 @@ impl Engine {
     }
 }
 
-/// When a fault may be in force.
+/// The time window in which a fault may be active.
 struct Times {
-    /// The beginning of the load.
+    /// Start of the load.
     began: Instant,
-    /// The end of the storm.
+    /// End of the fault phase.
     end: Instant,
-    /// Of the last of its kind.
+    /// Set if this is the last scheduled fault of its kind.
     last: Option<Last>,
 }
 
-/// How long the last fault of its kind waits if it cannot be yet: without it the kind might never
-/// take effect, and the run prove nothing.
+/// How long the last fault of a kind waits if it cannot be injected yet. Without waiting, the kind
+/// might never take effect and the run would prove nothing about it.
 #[derive(Clone, Copy)]
 pub(super) struct Last {
-    /// Until it could not stay any more as long as it should.
+    /// Latest start at which the fault can still last its full duration.
     pub(super) in_time: Instant,
-    /// The end of the storm, for systems that need longer.
+    /// End of the fault phase, the deadline for systems that need longer.
     pub(super) end: Instant,
 }
 
-/// Each injection, and whether it is the last of its kind.
+/// Pairs each injection with whether it is the last of its kind in the schedule.
 fn with_last_of_kind(schedule: &[Injection]) -> Vec<(&Injection, bool)> {
     let mut seen = BTreeSet::new();
     let mut marked: Vec<_> = schedule

@@ -1,5 +1,5 @@
-//! The end of a fault: what it asked for is taken away, what others ask for stays, and both are
-//! seen.
+//! Heals faults: removes the state that a fault requested, keeps that of other active faults, and
+//! verifies both.
 
 use anyhow::Result;
 use squall_nemeses::Resolved;
@@ -14,21 +14,21 @@ use super::pulse::Pulses;
 use super::stages::{StageEvent, record_stage, value};
 use crate::plan::Injection;
 
-/// What happened while a fault was in force.
+/// Observations made while a fault was active, which are recorded with its heal.
 pub(super) struct Course {
-    /// How often it came, if it came and went.
+    /// How often the fault was toggled, if it is intermittent.
     pub(super) pulses: Option<Pulses>,
-    /// What became of the packet that it waited for, if it did, when it was let go.
+    /// The fate of the packet that triggered the fault, once it was released.
     pub(super) packet: Option<Released>,
-    /// What a leader was asked for behind its cut.
+    /// The request sent to the partitioned leader by a `secede` fault.
     pub(super) secession: Option<Secession>,
 }
 
 impl Engine {
-    /// Takes a fault away, and says with its proof what happened in its `course`.
+    /// Heals one fault, verifies the heal, and records the probe together with `observations`.
     ///
     /// # Errors
-    /// When a mechanism fails.
+    /// If a mechanism fails.
     pub(super) async fn heal(
         &self,
         injection: &Injection,
@@ -49,7 +49,7 @@ impl Engine {
         }
         record_stage(&self.history, id, kind, StageEvent::HealAsked);
         if world.heal(id).is_none() {
-            return Ok(()); // healed with all others meanwhile
+            return Ok(()); // `heal_all` has already healed the fault.
         }
         let mut fault = Transition {
             id,
@@ -71,11 +71,11 @@ impl Engine {
         Ok(())
     }
 
-    /// Takes back what the system was asked for and did not confirm. The history has it as skipped,
-    /// so nothing is said of its end.
+    /// Reverts a fault that the system was asked for but did not confirm. The history lists the
+    /// fault as skipped, so no heal is recorded.
     ///
     /// # Errors
-    /// When a mechanism fails.
+    /// If a mechanism fails.
     pub(super) async fn undo(&self, id: u64) -> Result<()> {
         let mut world = self.world.lock().await;
         let before = world.desired();
@@ -87,10 +87,10 @@ impl Engine {
         self.membership.restore(&change).await
     }
 
-    /// Takes every fault away that is still in force, and brings back the members of the plan.
+    /// Heals every fault that is still active, and restores the plan's cluster membership.
     ///
     /// # Errors
-    /// When a mechanism fails.
+    /// If a mechanism fails.
     pub(crate) async fn heal_all(&self) -> Result<()> {
         self.heal_active().await?;
         let (probe, lingering) = self.membership.sweep().await?;
@@ -111,7 +111,7 @@ impl Engine {
         for mechanism in &self.mechanisms {
             proofs.extend(mechanism.verify_all_healed(&mut update).await?);
         }
-        // Nodes that come back are started with the world in hand.
+        // Release the lock first, because restarting removed nodes needs it.
         drop(world);
         self.membership.restore(&update.change).await?;
         let ok = proofs.iter().all(|proof| proof.ok);
@@ -119,7 +119,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Records the heal of faults that were not healed one by one.
+    /// Records one shared heal probe for faults that were healed together.
     fn end_together(&self, ids: impl IntoIterator<Item = u64>, probe: Probe) {
         let probe = value(probe);
         for id in ids {

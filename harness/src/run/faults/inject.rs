@@ -1,4 +1,4 @@
-//! The beginning of a fault: resolved, applied, and seen to take effect.
+//! Injects a fault: resolves its targets, applies it, and verifies that it took effect.
 
 use anyhow::Result;
 use squall_nemeses::{Change, Fault, Receipt, Resolved};
@@ -12,19 +12,19 @@ use super::stages::{StageEvent, record_stage, value};
 use super::triggers::Event;
 use crate::plan::Injection;
 
-/// What came of an attempt to inject a fault.
+/// The outcome of an attempt to inject a fault.
 pub(super) enum Injected {
-    /// Nothing was done.
+    /// The fault was not injected.
     Not,
-    /// It is in force, since then; a `secede` with its request.
+    /// The fault has been active since the given time. A `secede` fault also carries its request.
     As(Box<Resolved>, Instant, Option<Secession>),
-    /// The system was asked and did not confirm it; it may come to be in force.
+    /// The system did not confirm the request, but the fault may still take effect.
     Perhaps,
 }
 
 impl Engine {
-    /// Injects a fault; `event` is what it waited for. `last` is set for the last fault of its kind
-    /// and says how long it may wait.
+    /// Injects a fault. `event` is the trigger event, if any. `last` is set for the last fault of
+    /// its kind and limits how long it may wait.
     pub(super) async fn inject(
         &self,
         injection: &Injection,
@@ -42,7 +42,8 @@ impl Engine {
             Ok(resolved) => resolved,
             Err(why) => return Ok(self.skip(injection, why, Injected::Not)),
         };
-        // Faults take turns, and a slow heal holds up all others. A run must end all the same.
+        // Faults are serialised, so a slow heal delays all others. Skip late faults so that the run
+        // ends.
         if last.is_none() && Instant::now() >= storm_end {
             let why = "the fault phase ended before this fault could be injected".to_owned();
             return Ok(self.skip(injection, why, Injected::Not));
@@ -61,7 +62,8 @@ impl Engine {
             return self.take_back(injection, &fault.update.change, why).await;
         }
         let since = Instant::now();
-        // Before the probe: a leader that is cut off soon knows it.
+        // Send the request before probing, because a partitioned leader soon notices and steps
+        // down.
         let seceding =
             resolved.nodes.first().filter(|_| matches!(injection.fault, Fault::Secede(_)));
         let secession = seceding.map(|leader| self.membership.secede(leader));
@@ -82,8 +84,8 @@ impl Engine {
         Ok(Injected::As(Box::new(resolved), since, secession))
     }
 
-    /// What the system did not confirm is undone: when the fault's time is over, in case it happens
-    /// later; at once, if a node was killed for it.
+    /// Handles a fault that the system did not confirm. It is reverted at once if it killed a node,
+    /// and otherwise at its scheduled end, in case it takes effect later.
     async fn take_back(
         &self,
         injection: &Injection,
@@ -100,7 +102,7 @@ impl Engine {
         Ok(self.skip(injection, format!("{why}; the fault was healed immediately"), Injected::Not))
     }
 
-    /// Records why a fault was not injected.
+    /// Records why a fault was not injected, and returns `outcome`.
     pub(super) fn skip(&self, injection: &Injection, why: String, injected: Injected) -> Injected {
         info!(why, "skipped");
         record_stage(&self.history, injection.id, injection.fault.kind(), StageEvent::Skipped(why));

@@ -1,23 +1,24 @@
-//! The fault engine: plays the schedule, proves each injection and each heal, and records every
-//! stage. In the history it is the process `nemesis`.
+//! The fault engine: executes the fault schedule, verifies each injection and heal with a probe,
+//! and records every stage. It appears in the history as the process `nemesis`.
 //!
-//! A fault asks for a state of the world (`nemeses/src/world.rs`). The world is what all faults in
-//! force ask for together, so a heal takes one of them away and applies the rest. One lock guards
-//! the world. A fault that changes it is applied and proved before the lock is released, so stages
-//! of different faults never interleave half-done.
+//! Each fault requests a desired state (`nemeses/src/world.rs`). The engine applies the union of
+//! the states of all active faults, so a heal removes one of them and applies the rest. One lock
+//! guards the active faults. A fault is applied, and usually verified, before the lock is released,
+//! so stages of different faults never interleave half-done.
 //!
-//! - [`engine`]: the schedule, each fault from its time to its heal
+//! - [`engine`]: runs each fault from its scheduled time to its heal
 //! - [`triggers`]: events that faults wait for
-//! - [`targets`]: which nodes are hit, settled when a fault is due
-//! - [`inject`], [`heal`]: the two ends of a fault; [`pulse`]: faults that come and go in between
-//! - [`mechanism`]: how each part of the world is changed and seen, one file each
-//! - [`membership`]: the mechanism of what only the system itself can do
-//! - [`network`]: the links and the probes that the mechanisms of the network share
-//! - [`activity`]: what clients are doing, which some faults wait for or aim at
-//! - [`probe`], [`stages`]: what goes into the history
+//! - [`targets`]: selects the target nodes when a fault is due
+//! - [`inject`], [`heal`]: start and end a fault; [`pulse`]: toggles an intermittent fault in
+//!   between
+//! - [`mechanism`]: applies and verifies each part of the desired state, one file each
+//! - [`membership`]: the mechanism for changes that only the system itself can make
+//! - [`network`]: the links and probes that the network mechanisms share
+//! - [`activity`]: client activity, which some faults wait for or target
+//! - [`probe`], [`stages`]: the records written to the history
 //!
-//! A new kind of fault of a known mechanism needs nothing here. A new mechanism is a file below
-//! [`mechanism`] and a line in its list.
+//! A new fault kind that uses an existing mechanism needs no change here. A new mechanism needs a
+//! file under [`mechanism`] and an entry in its list.
 
 pub(crate) mod activity;
 mod engine;
@@ -39,7 +40,7 @@ use crate::tasks;
 pub(crate) use self::engine::Engine;
 pub(crate) use self::targets::ELECTION_BOUND;
 
-/// Runs blocking work off the async threads.
+/// Runs blocking work outside the async worker threads, turning a panic into an error.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {

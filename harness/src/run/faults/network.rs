@@ -1,5 +1,5 @@
-//! The network of a run while it runs: its links, the probes that prove what was done to them, and
-//! what is counted.
+//! The network of a running test: applies link faults, verifies them with probes, and counts
+//! dropped and retransmitted packets.
 
 mod counters;
 
@@ -33,31 +33,30 @@ use crate::run::record::RunClock;
 use crate::sandbox::groups::Provided;
 use crate::sandbox::{Address, Star};
 
-/// How long a probe may take to see what it must: idle it needs milliseconds, so this is patience
-/// with a loaded machine.
+/// Timeout for a probe. It takes milliseconds on an idle machine; the rest allows for load.
 const PROBE_BOUND: Duration = Duration::from_secs(5);
 
-/// How long the switch itself holds a packet at most. Later than whoever asked it to lets go, who
-/// is told then.
+/// Longest time the switch holds a packet. It exceeds the trigger's own timeout, so that the
+/// trigger releases the packet first and learns the result.
 const PACKET_BOUND: Duration = Duration::from_secs(HOLD_BOUND.as_secs() + 1);
 
-/// The network, its links and its probes. All calls block for milliseconds: call them off the async
+/// A run's network links and probes. Methods block for milliseconds, so call them outside the async
 /// threads.
 pub(crate) struct Network {
     nodes: Vec<Address>,
     links: Wires,
-    /// What links are like while nothing is wrong; who is not named has nothing.
+    /// Link qualities without faults. Links that are not listed are perfect.
     base: BTreeMap<Pair, Quality>,
     balancer: Option<(Balancer, BalancerProbe)>,
     prober: Mutex<Prober>,
     link_prober: Mutex<LinkProber>,
-    /// Packets dropped by cuts that are no more, by the node they were meant for.
+    /// Packets dropped by partitions so far, by destination node.
     dropped: Mutex<BTreeMap<String, u64>>,
-    /// For the progress bar.
+    /// Number of active faults, for the progress bar.
     pub(crate) faults_in_force: AtomicU64,
 }
 
-/// Whose links they are.
+/// The implementation behind a run's links.
 enum Wires {
     Kernel(KernelNetwork),
     Fabric(Fabric),
@@ -73,7 +72,7 @@ impl Wires {
         }
     }
 
-    /// What the kernel's network can do to links beside cuts, if the plan wants any of it.
+    /// Returns the link faults that the kernel network supports, if the plan uses any.
     fn abilities(&self) -> Option<&Abilities> {
         match self {
             Wires::Kernel(network) => network.abilities(),
@@ -81,7 +80,7 @@ impl Wires {
         }
     }
 
-    /// What makes links bad in other ways than by cuts.
+    /// Returns the name of the mechanism that injects link faults other than partitions.
     fn made_bad_by(&self) -> Option<String> {
         match self {
             Wires::Kernel(network) => {
@@ -92,7 +91,7 @@ impl Wires {
         }
     }
 
-    /// Whether chance on the links comes from the plan's seed; netem's is the kernel's own.
+    /// Returns whether random link faults follow the plan's seed. netem uses the kernel's RNG.
     fn has_seed(&self) -> bool {
         match self {
             Wires::Kernel(network) => {
@@ -115,38 +114,38 @@ impl Wires {
     }
 }
 
-/// `resolved.json`: what this machine made of the plan.
+/// Contents of `resolved.json`: the mechanisms chosen to run the plan on this machine.
 #[derive(Serialize)]
 struct Resolved<'a> {
     squall_resolved: u32,
     network: NetworkKind,
     #[serde(skip_serializing_if = "Option::is_none")]
     network_seed: Option<u64>,
-    /// The leaves and spines between nodes, where the kernel's network has any.
+    /// Number of leaf routers, if the kernel network has a leaf-spine topology.
     #[serde(skip_serializing_if = "is_zero")]
     leaves: usize,
     partitions_by: &'a str,
-    /// What makes links bad in other ways.
+    /// Mechanism for link faults other than partitions.
     #[serde(skip_serializing_if = "Option::is_none")]
     links_by: Option<String>,
-    /// What that cannot do here, and why; on the kernel's network alone.
+    /// Link faults that this mechanism cannot inject here, with reasons. Kernel network only.
     #[serde(skip_serializing_if = "Option::is_none")]
     links: Option<&'a Abilities>,
     refused: BTreeMap<String, String>,
-    /// What limits nodes, and of which version.
+    /// The cgroup controllers that limit nodes, with their cgroup version.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     groups: BTreeMap<Controller, Version>,
-    /// By which rules something becomes durable on the nodes' disks, where they have disks of ours.
+    /// Durability rules of the nodes' FUSE disks, if those are used.
     #[serde(skip_serializing_if = "Option::is_none")]
     disks: Option<Rules>,
-    /// Kinds of faults that this machine cannot do, and why.
+    /// Fault kinds that this machine cannot inject, with reasons.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     left_out: &'a BTreeMap<String, String>,
 }
 
 impl Network {
-    /// Opens links and probes for a star, and writes down which mechanism was taken and why no
-    /// better one.
+    /// Opens the links and probes of `star`, and writes `resolved.json` with the chosen mechanisms
+    /// and the reasons why better ones were unavailable.
     pub(crate) fn open(
         star: &Star,
         folder: &RunFolder,
@@ -200,7 +199,7 @@ impl Network {
         Ok(network)
     }
 
-    /// Gives links what they are like while nothing is wrong, and proves it.
+    /// Applies and verifies the fault-free link qualities (latency between failure domains).
     fn keep_apart(&self) -> Result<()> {
         if self.base.is_empty() {
             return Ok(());
@@ -221,12 +220,12 @@ impl Network {
         Ok(())
     }
 
-    /// The address that clients talk to, if there is a balancer.
+    /// Returns the load balancer's address, if the run has one.
     pub(crate) fn balancer(&self) -> Option<Ipv4Addr> {
         self.balancer.as_ref().map(|(balancer, _)| balancer.address())
     }
 
-    /// Lets the balancer give new connections to these nodes alone.
+    /// Makes the load balancer route new connections only to `nodes`.
     ///
     /// # Errors
     /// If the run has no balancer, or if the kernel refuses the rules.
@@ -240,8 +239,8 @@ impl Network {
         self.balancer.as_ref().context("this run has no load balancer")
     }
 
-    /// Changes what is wrong with the balancer, and proves it: by connections, or by its flow table
-    /// alone where `is_reached` says that every node is cut off from the clients.
+    /// Changes the load balancer's fault state and verifies it. Verification uses test connections
+    /// if `is_reachable`, and only the flow table if clients are cut off from every node.
     pub(crate) fn rebalance(
         &self,
         before: BalancerTrouble,
@@ -259,23 +258,23 @@ impl Network {
         Ok(probe.prove((before, now), standing, bound, || balancer.refill().map(drop))?)
     }
 
-    /// Uses up the ports of the balancer that came back.
+    /// Exhausts load balancer ports that have become free again.
     pub(crate) fn refill_balancer(&self) -> Result<()> {
         Ok(self.balanced()?.0.refill().map(drop)?)
     }
 
-    /// Proves that the balancer's ports are used up still.
+    /// Verifies that the load balancer's ports are still exhausted.
     pub(crate) fn prove_exhausted(&self, is_reached: bool) -> Result<BalancerReport> {
         let (balancer, probe) = self.balanced()?;
         Ok(balancer.prove_still_exhausted(is_reached.then_some(probe))?)
     }
 
-    /// A link's quality by faults, on top of what it is like anyway.
+    /// Combines a link's injected `quality` with its fault-free quality.
     fn with_base(&self, pair: &Pair, quality: &Quality) -> Quality {
         self.base.get(pair).map_or_else(|| quality.clone(), |base| base.with(quality))
     }
 
-    /// All links that are not perfect, with faults of these qualities.
+    /// Returns the quality of every imperfect link, combining `links` with the base qualities.
     fn all_links(&self, links: &BTreeMap<Pair, Quality>) -> BTreeMap<Pair, Quality> {
         let mut all = self.base.clone();
         all.extend(
@@ -295,8 +294,8 @@ impl Network {
         turned.iter().map(turn).collect()
     }
 
-    /// Its name for the history's header: nothing for the kernel's network with cuts alone, as
-    /// figures of the others are not to be compared with its.
+    /// Returns the network's label for the history header, or `None` for the kernel network with
+    /// partitions only. The label marks performance figures as not comparable with that default.
     pub(crate) fn label(&self) -> Option<String> {
         match &self.links {
             Wires::Switch(_) => Some("network switch".to_owned()),
@@ -306,7 +305,7 @@ impl Network {
         }
     }
 
-    /// Writes every packet from now on to files in `folder`, on the time axis of the history.
+    /// Starts capturing all packets to the run directory, with timestamps on the history's clock.
     pub(crate) fn capture(&self, folder: &RunFolder, clock: &RunClock) -> Result<()> {
         let Wires::Switch(switch) = &self.links else {
             anyhow::bail!(
@@ -320,7 +319,7 @@ impl Network {
         Ok(())
     }
 
-    /// Ends what [`Network::capture`] began; nothing if it did not.
+    /// Stops the capture started by [`RunNetwork::start_capture`], if any.
     pub(crate) fn stop_capture(&self) -> Result<()> {
         if let Wires::Switch(switch) = &self.links {
             let n_missed = switch.stop_capture()?;
@@ -329,8 +328,8 @@ impl Network {
         Ok(())
     }
 
-    /// Has every packet with a payload asked about, before it enters its link; see
-    /// [`Switch::ask_before_packet`].
+    /// Installs a hook that decides whether to hold each packet with a payload before it enters its
+    /// link; see [`Switch::ask_before_packet`].
     pub(crate) fn ask_before_packet(
         &self,
         asker: impl Fn(&Passing<'_>) -> bool + Send + Sync + 'static,
@@ -344,7 +343,7 @@ impl Network {
         Ok(switch.ask_before_packet(PACKET_BOUND, asker)?)
     }
 
-    /// Lets a held packet go, and says what became of it, if it was still held.
+    /// Releases a held packet. Returns its fate, or `None` if it was no longer held.
     pub(crate) fn release_packet(&self, number: u64) -> Option<Released> {
         let Wires::Switch(switch) = &self.links else { return None };
         match switch.release(number) {
@@ -356,8 +355,8 @@ impl Network {
         }
     }
 
-    /// Makes these the qualities of all links, cuts and all. Returns what [`Network::prove_turned`]
-    /// needs of the time before.
+    /// Sets the quality of all links, including partitions. Also returns the baseline that
+    /// [`RunNetwork::verify_link_changes`] needs.
     pub(crate) fn apply(
         &self,
         links: &BTreeMap<Pair, Quality>,
@@ -368,7 +367,7 @@ impl Network {
         Ok((self.links.get().apply(&self.all_links(links))?, prepared))
     }
 
-    /// Proves what each link that `turned` does now, cuts aside.
+    /// Verifies the new behaviour of each changed link, apart from partitions.
     pub(crate) fn prove_turned(
         &self,
         turned: &BTreeMap<Pair, Turn>,
@@ -378,8 +377,8 @@ impl Network {
         Ok(prober.prove(&self.all_turns(turned), prepared, PROBE_BOUND)?)
     }
 
-    /// Proves that exactly `cuts` are cut: every other pair passes, and these are silent for as
-    /// long as `links` delay anything.
+    /// Verifies that exactly `cuts` are cut: all other pairs deliver packets, and cut pairs stay
+    /// silent for the longest delay in `links`.
     pub(crate) fn prove(
         &self,
         cuts: &Cuts,
@@ -393,14 +392,15 @@ impl Network {
         Ok(prober.prove(cuts, PROBE_BOUND)?)
     }
 
-    /// TCP segments each node sent again, and packets to it that cuts dropped.
+    /// Returns, per node, the TCP segments it retransmitted and the packets to it that partitions
+    /// dropped.
     pub(crate) fn counters(&self) -> BTreeMap<String, BTreeMap<String, u64>> {
         self.count_drops();
         let counts = self.links.get().dropped().is_ok_and(|dropped| dropped.is_some());
         let dropped = self.dropped.lock().expect("no holder of this lock panics");
         let of_node = |node: &Address| {
             let mut counters = BTreeMap::new();
-            // A figure that cannot be had is left out rather than shown as 0.
+            // Omit an unavailable counter rather than report 0.
             if counts {
                 counters.insert("drops".to_owned(), dropped.get(&node.id).copied().unwrap_or(0));
             }
@@ -410,9 +410,9 @@ impl Network {
         self.nodes.iter().map(of_node).collect()
     }
 
-    /// Adds up what the standing cuts dropped. To be called before they change, as their counters
-    /// go with them, and before the change is asked for, as reading them may take a program's
-    /// start.
+    /// Accumulates the drop counters of the current partitions. Call this before changing them,
+    /// which discards their counters, and before the change is requested, because reading the
+    /// counters may spawn a program.
     pub(crate) fn count_drops(&self) {
         let network = self.links.get();
         let Ok(Some(by_link)) = network.dropped() else { return };
@@ -438,7 +438,8 @@ fn open_kernel(star: &Star, plan: &Plan) -> Result<KernelNetwork> {
     if plan.has_bad_links() {
         let network = KernelNetwork::shaped(links, &ends, None, plan.network_seed())
             .context("cannot set up link faults on this machine")?;
-        // What was settled outside of the sandbox is asked again: here it counts.
+        // Repeat the capability check made outside the sandbox; the result in here is
+        // authoritative.
         let refused =
             network.abilities().and_then(|abilities| plan.refused_by(abilities).pop_first());
         return match refused {
@@ -462,9 +463,9 @@ fn open_fabric(star: &Star, has_balancer: bool) -> Result<Fabric> {
     Ok(if has_balancer { fabric.with_balancer(star.balancer) } else { fabric })
 }
 
-/// A balancer, seen to let connections through.
+/// Sets up the load balancer and verifies that it forwards connections.
 fn open_balancer(star: &Star, plan: &Plan) -> Result<(Balancer, BalancerProbe)> {
-    // Who joins later is nobody the balancer was told of.
+    // The load balancer does not know about nodes that join later.
     let members = || star.nodes.iter().take(plan.system.nodes() as usize);
     let setup = Setup {
         router: netns::open(&star.router.namespace)?,

@@ -1,7 +1,7 @@
-//! What was seen of a fault at one stage of its life, as the history tells it.
+//! Probe results for one stage (injection or healing) of a fault, as written to the history.
 //!
-//! A fault of one node shows the worst of its proofs. A fault of several nodes shows one proof for
-//! each node, and is as it should be only if each of them is.
+//! A single-node fault reports its worst evidence. A multi-node fault reports the worst evidence
+//! for each node, and succeeds only if all nodes do.
 
 use serde::Serialize;
 use squall_nemeses::switch::Released;
@@ -9,58 +9,58 @@ use squall_nemeses::{Mechanism, Proof, Resolved};
 
 use super::pulse::Pulses;
 
-/// What was seen at one stage.
+/// The probe result for one stage of a fault.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(untagged)]
 pub(super) enum Probe {
-    /// Of one node, or of the fault as a whole.
+    /// An observation of a single node or of the whole fault.
     One(Seen),
-    /// One after the other.
+    /// Several observations, in order.
     Several { ok: bool, proofs: Vec<Seen> },
-    /// What the system did about one request. It may refuse without being wrong.
+    /// The system's response to one request. A refusal is not necessarily a failure.
     Request { ok: bool, proof: Box<Proof> },
 }
 
-/// What was seen of one node, or of the fault as a whole.
+/// An observation of a fault's effect on one node or on the whole cluster.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(untagged)]
 pub(super) enum Seen {
-    /// A probe looked.
+    /// Evidence gathered by a probe.
     Proof(Box<Proof>),
-    /// Nothing is to be seen, for this reason.
+    /// There was no effect to observe, for the given reason.
     Nothing {
         ok: bool,
         #[serde(skip_serializing_if = "Option::is_none")]
         node: Option<String>,
         reason: String,
     },
-    /// The process of a node is back. Some systems count their starts.
+    /// The node has restarted. `incarnation` is set if the system reports one.
     Returned { ok: bool, node: String, launched: bool, incarnation: Option<u64> },
 }
 
-/// What was seen when a fault was healed, and what happened while it was in force.
+/// The probe result of healing a fault, plus events from the time it was active.
 #[derive(Debug, Serialize)]
 pub(super) struct Healed {
     #[serde(flatten)]
     pub(super) probe: Probe,
-    /// How often the fault came, if it came and went.
+    /// Pulse counts, if the fault was intermittent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) beats: Option<Pulses>,
-    /// What became of the packet that the fault waited for.
+    /// Fate of the held packet that triggered the fault.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) packet: Option<Released>,
-    /// What came of the request of a `secede`.
+    /// Outcome of the membership request of a `secede` fault.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) request: Option<String>,
 }
 
 impl Seen {
-    /// Nothing is to be seen of the fault as a whole.
+    /// Records that the fault as a whole had no observable effect.
     pub(super) fn nothing(ok: bool, reason: &str) -> Seen {
         Seen::Nothing { ok, node: None, reason: reason.to_owned() }
     }
 
-    /// Nothing is to be seen of this node.
+    /// Records that the fault had no observable effect on `node`.
     pub(super) fn nothing_of(node: &str, ok: bool, reason: &str) -> Seen {
         Seen::Nothing { ok, node: Some(node.to_owned()), reason: reason.to_owned() }
     }
@@ -80,8 +80,8 @@ impl From<Proof> for Seen {
 }
 
 impl Probe {
-    /// Whether a fault took effect. A fault of several nodes must be seen on each of them. One that
-    /// changed nothing, because its node was down already, proves nothing.
+    /// Builds the result of an injection, which must be observed on every target node. A fault that
+    /// changed nothing, for example because its node was already down, is not `ok`.
     pub(super) fn of_injection(
         mechanism: Mechanism,
         resolved: &Resolved,
@@ -90,8 +90,7 @@ impl Probe {
         Probe::of_stage(mechanism, resolved, proofs, false, "the fault changed nothing")
     }
 
-    /// Whether a fault is gone from all of its nodes. `reason` says why nothing is to be seen of a
-    /// node.
+    /// Builds the result of healing. `reason` explains a node for which there is no evidence.
     pub(super) fn of_heal(
         mechanism: Mechanism,
         resolved: &Resolved,
@@ -101,12 +100,12 @@ impl Probe {
         Probe::of_stage(mechanism, resolved, proofs, true, reason)
     }
 
-    /// Every proof, whether there is one or more.
+    /// Wraps `proofs` in a list, even if there is only one.
     pub(super) fn of_proofs(ok: bool, proofs: Vec<Proof>) -> Probe {
         Probe::Several { ok, proofs: proofs.into_iter().map(Seen::from).collect() }
     }
 
-    /// One of them as it is; of several, all, which are as they should be only if each is.
+    /// Combines observations into a result that is `ok` only if all of them are.
     pub(super) fn of_all(mut seen: Vec<Seen>) -> Probe {
         if seen.len() == 1 {
             return Probe::One(seen.remove(0));
@@ -138,7 +137,7 @@ impl Probe {
     }
 }
 
-/// The one that is not as it should be.
+/// Returns `first` if it is a failure, and `second` otherwise.
 fn worse(one: Proof, other: Proof) -> Proof {
     if one.ok { other } else { one }
 }

@@ -1,8 +1,7 @@
-//! Faults that come and go while they are in force: restart storms, stutter.
+//! Intermittent faults, such as repeated restarts and stuttering pauses.
 //!
-//! A pulse is nothing new to the world. The fault asks for its state, then for nothing, then for
-//! its state again, under the same number. So it composes with every other fault, and its heal is
-//! the heal of its mechanism.
+//! A pulsing fault alternates between its desired state and the empty state under one fault ID. It
+//! therefore composes with all other faults and is healed by its ordinary mechanism.
 
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::engine::Engine;
 
-/// How often a fault came, the first time included, and how often it was then seen to bite.
+/// Pulses of an intermittent fault: the total (`came`) and those verified to take effect (`bit`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub(super) struct Pulses {
     pub(super) came: u64,
@@ -21,8 +20,7 @@ pub(super) struct Pulses {
 }
 
 impl Engine {
-    /// Goes on with a fault that was just injected, until it is to be healed, or has been healed
-    /// with all others.
+    /// Toggles a just-injected fault off and on until the time `until`, or until it is healed.
     pub(super) async fn pulse(
         &self,
         id: u64,
@@ -48,8 +46,8 @@ impl Engine {
         }
     }
 
-    /// Has a fault ask for another state than before. `None` if it is in force no more, else
-    /// whether something changed and all that was seen of it is as it should be.
+    /// Replaces the desired state of fault `id`. Returns whether that had a verified effect, or
+    /// `None` if the fault is no longer active.
     async fn ask_for(&self, id: u64, state: State) -> Result<Option<bool>> {
         let mut world = self.world.lock().await;
         if !world.active().any(|active| active == id) {
@@ -62,7 +60,7 @@ impl Engine {
     }
 }
 
-/// Sleeps so long; `false` if `until` comes first, to which it then has slept.
+/// Sleeps for `ms`, but not past `deadline`. Returns `false` if the deadline came first.
 async fn sleep_ms(ms: u64, until: Instant) -> bool {
     let end = Instant::now() + Duration::from_millis(ms);
     sleep_until(end.min(until)).await;

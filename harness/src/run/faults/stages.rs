@@ -1,4 +1,4 @@
-//! The stages of a fault, as the history has them.
+//! Builds the history records for the stages of a fault.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -8,7 +8,7 @@ use squall_nemeses::{Fault, Receipt};
 use crate::codec;
 use crate::run::record::RecorderHandle;
 
-/// As the history has it.
+/// Serialises `data` for a history record.
 pub(in crate::run) fn value(data: impl Serialize) -> Value {
     codec::value(&data)
 }

@@ -1,4 +1,4 @@
-//! Who is hit: settled when a fault is due, from what the nodes that run say.
+//! Chooses a fault's target nodes at injection time, from the roles that running nodes report.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,29 +19,27 @@ use crate::plan::upgrade::Versions;
 use crate::run::cluster::Cluster;
 use crate::systems::{Member, Position, System};
 
-/// How long all nodes together are asked who leads or who holds a key.
+/// Overall timeout for querying all nodes about their roles and key replicas.
 const ROLES_BOUND: Duration = Duration::from_millis(500);
-/// How long a leader is waited for, and how often it is asked for: two elections of a slow kind,
-/// and far less than a fault lasts.
+/// Time to wait for a leader: two slow elections, and much shorter than a fault.
 pub(crate) const ELECTION_BOUND: Duration = Duration::from_secs(1);
-/// How many times the latency between distant nodes two elections take more.
+/// Extra time for two elections, as a multiple of the highest latency between nodes.
 const ELECTION_LATENCIES: u32 = 25;
 const ELECTION_POLL: Duration = Duration::from_millis(50);
-/// How old an answer may be when the world is had: whoever led a change of the world ago may not
-/// lead any more.
+/// Maximum age of role information once the active faults are locked. Older information is queried
+/// again, because another fault may have changed the leader.
 const FRESH: Duration = Duration::from_millis(20);
 
-/// Finds out which nodes a fault hits.
+/// Resolves a planned fault to its target nodes.
 pub(super) struct Targets {
     cluster: Arc<Cluster>,
     membership: Arc<Membership>,
     /// The keys that clients work on.
     activity: Arc<Activity>,
-    /// The failure domains of the nodes, if they are in any.
+    /// The nodes' failure domains, if the plan has any.
     topology: Option<Topology>,
-    /// The members at first.
+    /// Names of the initial members.
     nodes: Vec<String>,
-    /// What the faults in force ask for.
     world: Arc<Mutex<World>>,
 }
 
@@ -63,20 +61,20 @@ impl Targets {
         }
     }
 
-    /// Which program each node runs, if they are upgraded.
+    /// Returns the version that each node runs, if the plan includes upgrades.
     pub(super) fn versions(&self) -> Option<&Versions> {
         self.cluster.versions()
     }
 
-    /// What a fault comes to. The last of its kind waits for what is in its way, most of all other
-    /// faults.
+    /// Resolves a fault's targets. The last fault of its kind retries until a deadline, typically
+    /// waiting for conflicting faults to heal.
     pub(super) async fn resolve_in_time(
         &self,
         injection: &Injection,
         event: Option<&Event>,
         last: Option<Last>,
     ) -> (MutexGuard<'_, World>, Result<Resolved, String>) {
-        // One that waited for an event is for that moment.
+        // A triggered fault is tied to the moment of its event, so it is never retried.
         let last = last.filter(|_| event.is_none());
         let deadline = |Last { in_time, end }| {
             self.membership.last_deadline(&injection.fault, end).unwrap_or(in_time)
@@ -91,9 +89,10 @@ impl Targets {
         }
     }
 
-    /// What a fault comes to now, or why it hits nobody, with the world as that was settled in.
-    /// While a role is waited for the world is let go, for others to be injected and healed in. The
-    /// node of the `event` that it waited for may be at its gate, and answers no question.
+    /// Resolves a fault's targets once, or returns why it has none, and returns the locked active
+    /// faults that the result is based on. The lock is not held while waiting for a role, so other
+    /// faults can proceed. The leader known to `event` is not queried again, because the event's
+    /// node may be held at its gate and unable to respond.
     async fn resolve(
         &self,
         injection: &Injection,
@@ -130,8 +129,8 @@ impl Targets {
         (world, resolved)
     }
 
-    /// What faults ask for, with the nodes that are down for other reasons, and the members that
-    /// are out and not back yet.
+    /// Returns the faults' desired state, extended by the nodes that are down for other reasons and
+    /// the removed members that have not rejoined.
     fn now(&self, world: &World) -> State {
         let mut now = world.desired();
         let out = self.cluster.out();
@@ -141,13 +140,13 @@ impl Targets {
         now
     }
 
-    /// The nodes of the plan and those that have joined them.
+    /// Returns the planned nodes and the spares that have joined.
     fn all_nodes(&self, now: &State) -> Vec<String> {
         self.nodes.iter().chain(&now.joined).cloned().collect()
     }
 
-    /// Waits until a node leads, or for `deadline`. The world is nobody's meanwhile: the heals that
-    /// an election may wait for go on.
+    /// Waits for a leader until `deadline`. Does not lock the active faults, because an election
+    /// may depend on a fault being healed.
     pub(super) async fn await_leader(&self, deadline: Instant) {
         loop {
             let down =
@@ -160,10 +159,9 @@ impl Targets {
         }
     }
 
-    /// What the nodes that are not `down` say of who plays a role and who holds a key in use. A
-    /// leader or candidate who is asked for is waited for: in a dense storm there is no leader now
-    /// and then, and a kind of fault whose only injection falls into an election would prove
-    /// nothing.
+    /// Queries the roles and key replicas of the nodes that are not `down`, waiting for a leader or
+    /// candidate if one is needed. Dense faults often leave the cluster leaderless, and a fault
+    /// kind whose only injection fell into an election would go untested.
     async fn find_roles(&self, asks: Asks, down: &BTreeSet<String>) -> Roles {
         let latency_us = self.topology.as_ref().map_or(0, Topology::farthest_us);
         let latency = Duration::from_micros(latency_us) * ELECTION_LATENCIES;
@@ -208,7 +206,7 @@ impl Targets {
             }
             let key_known = roles.key.is_some() || key.is_none();
             let leader_known = roles.leader.is_some() || !asks.leader;
-            // Which log is the newest is known when all were asked.
+            // Finding the most recent log requires responses from all nodes.
             if key_known
                 && leader_known
                 && (roles.candidate.is_some() || !asks.candidate)
@@ -221,7 +219,7 @@ impl Targets {
     }
 }
 
-/// What one node said.
+/// One node's response to a role query.
 struct Answer {
     node: String,
     leads: bool,

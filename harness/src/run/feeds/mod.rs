@@ -1,8 +1,9 @@
-//! Change feeds beside the load: opened, cut, resumed on other nodes, and slow on purpose.
+//! Change feed consumers that run alongside the workload. They are deliberately disconnected,
+//! resumed on other nodes and slowed down.
 //!
-//! Each is a client program of its own, whose lines go into the history as they are read. What is
-//! wrong with them the judge finds. When the load has ended, every feed stays open until it has been
-//! silent for [`SILENCE`]: whatever was acknowledged must have come by then.
+//! Each feed is a separate client program whose output is recorded in the history for the checker.
+//! After the workload ends, every feed stays open until it has been silent for [`FINAL_SILENCE`];
+//! all acknowledged writes must have been delivered by then.
 
 mod opening;
 
@@ -23,22 +24,22 @@ use crate::results::RunFolder;
 use crate::run::record::RecorderHandle;
 use crate::systems::{Member, SystemPlan};
 
-/// For how long a feed must be silent in the end. The judge asks for as much.
+/// How long a feed must be silent before it is closed. The checker requires the same duration.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// How long the load waits for them: on a busy machine many interpreters start slowly.
+/// How long the workload waits for feeds to open; interpreters start slowly on a busy machine.
 const OPEN_WITHIN: Duration = Duration::from_secs(20);
 
-/// The feeds of a run. They end with this.
+/// The change feed tasks of a run. Dropping this value aborts them.
 pub(super) struct Feeds {
-    /// Closed once each of them has been open.
+    /// Closes once every feed has been opened at least once.
     opening: mpsc::Receiver<()>,
     calm: watch::Sender<bool>,
     tasks: JoinSet<()>,
 }
 
 impl Feeds {
-    /// Opens as many feeds as the plan asks for.
+    /// Starts the number of feeds that the plan specifies.
     ///
     /// # Errors
     /// If the client program cannot be found.
@@ -60,7 +61,7 @@ impl Feeds {
             let programs = Arc::new(settings.feeds(members, (program.as_ref(), log))?);
             let nodes: Arc<[String]> = members.iter().map(|member| member.id.clone()).collect();
             for number in 0..plan.feeds {
-                // A stream of chance for each, which no other concern draws from.
+                // Each feed has its own RNG stream, which nothing else uses.
                 let mut chance = ChaCha8Rng::seed_from_u64(plan.seed);
                 chance.set_stream(FEEDS_STREAM + u64::from(number));
                 tasks.spawn(drive(Course {
@@ -77,22 +78,22 @@ impl Feeds {
         Ok(Feeds { opening, calm, tasks })
     }
 
-    /// Waits until all are open, so that they see the load from its begin.
+    /// Waits until all feeds are open, so that they see the workload from its start.
     pub(super) async fn open(&mut self) {
-        // Why one is not stands in the history.
+        // A timeout is no error: the history records why a feed did not open.
         let _ = timeout(OPEN_WITHIN, self.opening.recv()).await;
     }
 
-    /// Says that nothing more is changed, and that feeds are to stay open.
+    /// Signals that writes have stopped and that feeds must stay open from here on.
     pub(super) fn calm_down(&self) {
         self.calm.send_replace(true);
     }
 
-    /// Waits until every feed has been silent for long enough.
+    /// Waits until every feed has been silent for [`FINAL_SILENCE`].
     pub(super) async fn end(mut self) {
         while self.tasks.join_next().await.is_some() {}
     }
 }
 
-/// Far from the streams of other concerns.
+/// First RNG stream number for feeds, well clear of the streams used elsewhere.
 const FEEDS_STREAM: u64 = 0xfeed_0000;

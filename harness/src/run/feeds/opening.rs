@@ -1,4 +1,5 @@
-//! One feed after the other: each opening begins where the last one ended.
+//! Drives one change feed through a series of subscriptions, each resuming where the previous one
+//! ended.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,56 +14,56 @@ use super::SILENCE;
 use crate::run::record::RecorderHandle;
 use crate::systems::cluster_file::{FeedProgram, FeedPrograms};
 
-/// How long a feed is open in the storm, in milliseconds: some are cut while they catch up.
+/// Lifetime of a subscription during the fault phase. Short ones end while still catching up.
 const OPEN_MS: std::ops::Range<u64> = 100..4_000;
 
-/// How many times as long every third feed is open.
+/// Every third feed keeps its subscriptions open this many times longer.
 const STAYS: u32 = 10;
 
-/// How long nobody reads a feed that is slow, in milliseconds.
+/// How long a slow consumer stops reading.
 const SLOW_MS: std::ops::Range<u64> = 200..2_000;
 
-/// Before another node is asked, where one does not answer.
+/// Delay before resubscribing on the next node.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// How long a program may take to open a feed: an interpreter starts, on a busy machine.
+/// Timeout for establishing a subscription; allows for starting an interpreter on a busy machine.
 const OPENS_WITHIN: Duration = Duration::from_secs(20);
 
-/// How long it is tried in the end. Whether nodes serve is another rule's concern.
+/// How long to keep resubscribing after the workload ends. Node availability is checked elsewhere.
 const PATIENCE: Duration = Duration::from_secs(40);
 
-/// What a program may say of a feed.
+/// The fields that a feed program may send.
 const WORDS: [&str; 5] = ["opened", "event", "events", "bookmark", "closed"];
 
-/// The keys that stay for a whole storm begin so.
+/// Prefix of the keys that exist throughout the fault phase.
 const LASTING: &str = "s";
 
-/// One feed with everything it needs.
+/// The state of one change feed across its subscriptions.
 pub(super) struct Course {
     pub(super) number: u32,
     pub(super) programs: Arc<FeedPrograms>,
     pub(super) nodes: Arc<[String]>,
     pub(super) history: RecorderHandle,
     pub(super) is_calm: watch::Receiver<bool>,
-    /// Dropped when it was open for the first time.
+    /// Dropped once the first subscription is established.
     pub(super) is_opening: Option<mpsc::Sender<()>>,
     pub(super) chance: ChaCha8Rng,
 }
 
-/// How an opening ended.
+/// How a subscription ended.
 #[derive(PartialEq, Eq)]
 enum Ended {
-    /// It was silent for long enough after everything.
+    /// The feed stayed silent for long enough after the workload ended.
     Silent,
-    /// Squall, the program or the store cut it.
+    /// Squall, the feed program or the store closed the subscription.
     Cut,
 }
 
-/// Opens the feed again and again, until it has been silent in the end.
+/// Subscribes to one node after another until the feed is drained or `DRAIN_TIMEOUT` expires.
 pub(super) async fn drive(mut course: Course) {
     let mut next = None;
     let mut gives_up = None;
-    // Every third feed is of one sort, and those of a sort begin on different nodes.
+    // Feeds with the same `number % 3` behave alike, so start them on different nodes.
     let first = (course.number + course.number / 3) as usize;
     for node in first.. {
         let node = node % course.nodes.len().max(1);
@@ -85,8 +86,8 @@ impl Course {
         self.history.feed(&format!("w{}", self.number), body);
     }
 
-    /// One opening on a node. `next` is the first revision that is still to come, if the store has
-    /// revisions.
+    /// Runs one subscription on `node`. `next_revision` is the first revision not yet delivered, if
+    /// the store has revisions.
     async fn open(&mut self, node: &str, next: &mut Option<i64>) -> Ended {
         let was_calm = *self.is_calm.borrow();
         let asked = self.ask(node, *next);
@@ -98,7 +99,8 @@ impl Course {
         loop {
             let is_calm = *self.is_calm.borrow_and_update();
             if is_calm && !was_calm && next.is_some() {
-                // A connection that was cut off may be silent for as long again after its heal.
+                // Resubscribe: a connection that was partitioned may stay silent as long again
+                // after healing.
                 return self.cut("cut");
             }
             if !is_calm {
@@ -108,7 +110,7 @@ impl Course {
             let line = tokio::select! {
                 line = timeout_at(until, opening.program.next_line()) => line,
                 Ok(()) = self.is_calm.changed(), if !is_calm => {
-                    // The silence that counts begins now.
+                    // The final silence is measured from the start of draining.
                     opening.last_word = Instant::now();
                     continue;
                 }
@@ -128,10 +130,10 @@ impl Course {
         }
     }
 
-    /// Records what is asked for, and returns the line that tells a program.
+    /// Records a subscription request and returns the line to send to the feed program.
     fn ask(&self, node: &str, next: Option<i64>) -> String {
         let mut asked = Map::from_iter([("f".to_owned(), json!("watch"))]);
-        // Every third feed shows some keys only.
+        // Every third feed watches only a key prefix.
         if self.number % 3 == 2 {
             asked.insert("prefix".into(), json!(LASTING));
         }
@@ -145,7 +147,7 @@ impl Course {
         Value::Object(asked).to_string()
     }
 
-    /// Takes up a line; says how the feed ended, if it did.
+    /// Handles a line from the feed program. Returns `Some` if the line ends the subscription.
     fn take(&mut self, line: &str, opening: &mut Opening, next: &mut Option<i64>) -> Option<Ended> {
         let body = match said(line) {
             Ok(body) => body,
@@ -160,7 +162,7 @@ impl Course {
         }
         self.record(&body);
         *next = next_of(&body).max(*next).or_else(|| {
-            // What comes next is owed from there on, also after a cut.
+            // Changes after the opening revision must be delivered, even across a disconnect.
             body.get("opened")?.get("revision")?.as_i64().map(|at| at + 1)
         });
         let compacted = body.get("closed")?.get("compacted").and_then(Value::as_i64);
@@ -173,7 +175,8 @@ impl Course {
         Ended::Cut
     }
 
-    /// Only of a connection that no fault has touched does silence say anything.
+    /// Records the final close. The length of the silence is recorded only if no fault can have
+    /// affected the connection.
     fn end(&self, opening: &Opening, is_untouched: bool) -> Ended {
         let waited_ms = is_untouched.then(|| opening.last_word.elapsed().as_millis() as u64);
         let end = json!({ "why": "end", "waited_ms": waited_ms });
@@ -182,16 +185,16 @@ impl Course {
     }
 }
 
-/// A feed between its begin and its end.
+/// One subscription of a change feed to a node.
 struct Opening {
     program: FeedProgram,
     began: Instant,
-    /// When the program said that it is open.
+    /// Time at which the program confirmed the subscription.
     opened: Option<Instant>,
     last_word: Instant,
-    /// After how long it is cut in the storm.
+    /// Lifetime of the subscription during the fault phase.
     cut_after: Duration,
-    /// For how long, after how long, nobody reads it; once.
+    /// A one-off pause in reading, as its duration and its delay after opening.
     slow: Option<(Duration, Duration)>,
 }
 
@@ -199,15 +202,14 @@ impl Opening {
     fn new(program: FeedProgram, number: u32, chance: &mut ChaCha8Rng) -> Opening {
         let mut draw = |ms| Duration::from_millis(chance.random_range(ms));
         let (cut_after, slow_after, slow_for) = (draw(OPEN_MS), draw(OPEN_MS), draw(SLOW_MS));
-        // What its node does while it is cut off shows only later.
+        // A long-lived subscription is needed to observe a node that is partitioned for a while.
         let cut_after = if number % 3 == 1 { STAYS * cut_after } else { cut_after };
         let slow = chance.random_ratio(1, 3).then_some((slow_for, slow_after));
         let began = Instant::now();
         Opening { program, began, opened: None, last_word: began, cut_after, slow }
     }
 
-    /// Reads nothing for a while, if it is time for that: the store goes on, and the pipe and the
-    /// connection fill up.
+    /// Stops reading for a while if the stall is due, so that the pipe and the connection fill up.
     async fn dawdle(&mut self) {
         let open_for = self.opened.map_or(Duration::ZERO, |opened| opened.elapsed());
         if let Some((slow_for, _)) = self.slow.take_if(|(_, after)| open_for >= *after) {
@@ -215,7 +217,7 @@ impl Opening {
         }
     }
 
-    /// Until when it may be silent.
+    /// Returns the deadline for the next line from the feed program.
     fn until(&self, is_calm: bool) -> Instant {
         match self.opened {
             None => self.began + OPENS_WITHIN,
@@ -225,7 +227,7 @@ impl Opening {
     }
 }
 
-/// What a line says of a feed.
+/// Parses a line from a feed program, keeping only the known fields.
 fn said(line: &str) -> Result<Map<String, Value>, String> {
     let short: String = line.chars().take(80).collect();
     let mut body: Map<String, Value> = serde_json::from_str(line)
@@ -240,7 +242,7 @@ fn said(line: &str) -> Result<Map<String, Value>, String> {
     Ok(body)
 }
 
-/// The revision after the last one that a line names.
+/// Returns the revision after the highest one in the line's events and bookmark.
 fn next_of(body: &Map<String, Value>) -> Option<i64> {
     let revision = |of: &Value| of.get("revision").unwrap_or(of).as_i64();
     let events = body.get("events").and_then(Value::as_array).into_iter().flatten();
@@ -248,8 +250,8 @@ fn next_of(body: &Map<String, Value>) -> Option<i64> {
     told.filter_map(revision).max().map(|last| last + 1)
 }
 
-/// Where a feed goes on that was closed because its changes are forgotten: at the revision that the
-/// store names, or after it if that one is refused, too.
+/// Returns the revision at which to resume after a compaction error: the compacted revision, or one
+/// past the requested revision if that was refused too.
 fn after_compaction(asked: Option<i64>, compacted: i64) -> i64 {
     asked.map_or(compacted, |asked| if asked < compacted { compacted } else { asked + 1 })
 }
@@ -271,7 +273,7 @@ mod tests {
         assert_eq!(next(r#"{"event":{"key":"k","revision":12}}"#), Some(13));
         assert_eq!(next(r#"{"events":[{"revision":12},{"revision":14}],"x":1}"#), Some(15));
         assert_eq!(next(r#"{"bookmark":20}"#), Some(21));
-        // An opening says where the store is, and not what has been shown.
+        // `opened` gives the store's current revision, not one that has been delivered.
         assert_eq!(next(r#"{"opened":{"revision":30}}"#), None);
         assert_eq!(next(r#"{"event":{"key":"k"}}"#), None);
     }

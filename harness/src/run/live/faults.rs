@@ -1,5 +1,5 @@
-//! The faults of a cluster that somebody else runs: the commands of its file, each begun and ended,
-//! whatever happens in between.
+//! Injects faults into an existing cluster by running the commands in its cluster file. The end
+//! command of a started fault runs even if the run is stopped.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,17 +20,16 @@ use crate::systems::cluster_file::{OwnFaults, Step};
 use crate::systems::{Member, System, SystemPlan};
 use crate::tasks;
 
-/// How long a fault of the leader waits for one.
+/// How long a fault that targets the leader waits for a leader to exist.
 const LEADER_BOUND: Duration = Duration::from_secs(5);
 
-/// Between two questions for the leader.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Begins and ends faults, and records their stages.
+/// Injects and heals command faults, and records their stages in the history.
 pub(super) struct Faults {
     pub(super) own: OwnFaults,
     pub(super) ledger: Ledger,
-    /// The folder of the run and the system, for whoever must end what this run has begun.
+    /// The run directory and system plan, stored in the ledger so that a later run can heal faults.
     pub(super) of: (PathBuf, SystemPlan),
     pub(super) system: Arc<dyn System>,
     pub(super) members: Vec<Member>,
@@ -40,8 +39,8 @@ pub(super) struct Faults {
 }
 
 impl Faults {
-    /// Plays a schedule from the beginning of the load on. Returns when each fault has ended that has
-    /// begun, also if the run is to stop.
+    /// Runs `schedule`, with times relative to `began`. Returns only after every injected fault has
+    /// ended, even if the run is stopped.
     pub(super) async fn play(
         self: &Arc<Self>,
         schedule: &[Injection],
@@ -57,7 +56,6 @@ impl Faults {
         failed
     }
 
-    /// How many faults are in force.
     pub(super) fn in_force(&self) -> u64 {
         self.world().active().count() as u64
     }
@@ -66,7 +64,7 @@ impl Faults {
         self.world.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits, unless the run is to stop before.
+    /// Sleeps until `deadline`. Returns `false` if the run is stopped first.
     async fn wait_until(&self, then: Instant) -> bool {
         tokio::select! {
             () = tokio::time::sleep_until(then) => true,
@@ -90,7 +88,7 @@ impl Faults {
             }
         };
         let faults = resolved.state.commands.clone();
-        // Whoever comes after a crash has to know of it first.
+        // Persist the fault before injecting it, so that it can be healed after a crash.
         self.ledger.begin((&self.of.0, &self.of.1), faults.clone())?;
         let since = Instant::now();
         let receipt = Receipt {
@@ -117,7 +115,7 @@ impl Faults {
         Ok(())
     }
 
-    /// One after the other: whoever wrote the commands may not expect two at once.
+    /// Runs the `step` command of each fault sequentially; the commands may not be safe to overlap.
     async fn tell<'a>(
         &self,
         faults: impl IntoIterator<Item = &'a (String, String)>,
@@ -130,7 +128,7 @@ impl Faults {
         proofs
     }
 
-    /// Whom a fault hits now, who counts as hit from then on.
+    /// Resolves a fault's targets and registers the fault as active.
     async fn resolve(&self, injection: &Injection) -> Result<Resolved, String> {
         let mut roles = Roles { struck: injection.struck.clone(), ..Roles::default() };
         let until = Instant::now() + LEADER_BOUND;
@@ -159,7 +157,7 @@ impl Faults {
     }
 }
 
-/// What was seen of a fault, one proof for each of its nodes.
+/// Returns the probe result for the history, given the evidence for each target node.
 fn all(proofs: &[Proof]) -> serde_json::Value {
     match proofs {
         [only] => value(only),

@@ -1,8 +1,9 @@
-//! A run against a cluster that somebody else runs: clients, commands that the cluster file names, and
-//! the record. Squall starts no node, changes no network, and names only keys of its own.
+//! Runs a test against an existing cluster. Squall runs the clients and the cluster file's fault
+//! commands and records the history. It starts no nodes, leaves the network alone and uses only its
+//! own keys.
 //!
-//! It is a process of its own, so that what it has begun is ended whatever becomes of the program that
-//! a person started: the end of its standard input is a reason to end in order.
+//! The run is a separate worker process, so that faults are healed even if the user's process dies:
+//! EOF on the worker's stdin triggers an orderly shutdown.
 
 mod faults;
 pub(crate) mod open;
@@ -37,16 +38,15 @@ use crate::systems::cluster_file::{Settings, Step};
 use crate::systems::{Member, System, SystemPlan};
 use crate::tasks;
 
-/// How long a node may take to answer at first.
+/// Timeout for the nodes to become ready at the start of the run.
 const REACHED_WITHIN: Duration = Duration::from_secs(10);
 
-/// Between two questions to a node.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Plays the plan in `folder` (`squall __live`). The process is to have one thread.
+/// Runs the plan in `run_dir` (`squall __live`). The process must still be single-threaded.
 ///
 /// # Errors
-/// When the harness cannot do its work; what it recorded until then stays.
+/// If the harness fails. The history recorded so far is kept.
 pub(crate) fn inside(folder: &Path) -> Result<i32> {
     let folder = RunFolder::at(folder);
     let text = codec::read_file(folder.plan()).context("cannot read the plan")?;
@@ -62,10 +62,10 @@ pub(crate) fn inside(folder: &Path) -> Result<i32> {
     Ok(0)
 }
 
-/// Ends what an earlier run has begun and not ended (`squall __live --end`).
+/// Heals the faults that an earlier run left active (`squall __live --end`).
 ///
 /// # Errors
-/// Names what is still open.
+/// If a fault cannot be healed; the error names the fault.
 pub(crate) fn end_open(nodes: &[String]) -> Result<i32> {
     let _claim = Claim::of(nodes, Holder::Worker)?;
     let ledger = Ledger::of(nodes)?;
@@ -86,17 +86,17 @@ pub(crate) fn end_open(nodes: &[String]) -> Result<i32> {
     })
 }
 
-/// A fault, and where it was begun.
+/// Describes a fault by its name and the address of its target node.
 pub(crate) fn described(settings: &Settings, (name, node): &(String, String)) -> String {
     let place = node.strip_prefix('n').and_then(|number| number.parse::<usize>().ok());
     let said = place.and_then(|number| settings.cluster.nodes.get(number.checked_sub(1)?));
     said.map_or_else(|| format!("`{name}`"), |said| format!("`{name}` on {said}"))
 }
 
-/// The cluster file of a plan for a cluster that runs already.
+/// Returns the cluster file settings of a plan that targets an existing cluster.
 ///
 /// # Errors
-/// If it is a plan for another system.
+/// If the plan targets any other kind of system.
 pub(crate) fn cluster_file(system: &SystemPlan) -> Result<&Settings> {
     match system {
         SystemPlan::ClusterFile(settings) if settings.cluster.is_elsewhere() => Ok(settings),
@@ -112,7 +112,7 @@ fn runtime() -> Result<tokio::runtime::Runtime> {
     builder.worker_threads(2).enable_all().build().context("cannot start the async runtime")
 }
 
-/// Takes `stop`, and the end of the pipe, for a wish to end in order.
+/// Spawns a thread that requests an orderly shutdown on a `stop` line or EOF on stdin.
 fn listen(switch: StopSwitch) -> std::io::Result<()> {
     std::thread::Builder::new().name("lifeline".into()).spawn(move || {
         for line in std::io::stdin().lock().lines().map_while(Result::ok) {
@@ -175,7 +175,7 @@ async fn record(plan: Plan, folder: RunFolder, switch: StopSwitch) -> Result<()>
     Ok(())
 }
 
-/// Such a run, once it is recorded.
+/// A test run against an existing cluster.
 struct Live {
     crew: Crew,
     system: Arc<dyn System>,
@@ -184,7 +184,8 @@ struct Live {
 }
 
 impl Live {
-    /// Plays all phases; an early end says why. No fault is in force afterwards that can be ended.
+    /// Runs all phases, or returns why the run stopped early. Either way, tries to heal every
+    /// fault.
     async fn play(&self, folder: &RunFolder) -> Result<(), Stop> {
         let failed = |error: anyhow::Error| Stop::HarnessError(format!("{error:#}"));
         self.crew
@@ -208,10 +209,10 @@ impl Live {
             let warm = began + Duration::from_millis(timing.warm_up_ms);
             self.crew.unless_stopped(tokio::time::sleep_until(warm)).await?;
             self.crew.unless_stopped(enough::warm_up(plan, &activity)).await?;
-            // The whole schedule comes later by as much as the warm-up grew.
+            // Shift the schedule by the time that the warm-up was extended.
             let began = began + warm.elapsed();
             self.crew.enter_phase("storm");
-            // Whatever stops the run, each fault is ended first.
+            // Not cancelled on a stop request, so that every injected fault is healed first.
             self.faults.play(&self.crew.plan.schedule, began).await.map_err(failed)?;
             let end = began + Duration::from_millis(timing.warm_up_ms + timing.storm_ms);
             self.crew.unless_stopped(tokio::time::sleep_until(end)).await.map(|()| began)
@@ -235,7 +236,7 @@ impl Live {
         finished.and(self.crew.switch.reason().map_or(Ok(()), Err))
     }
 
-    /// Asks each node until it is ready or the bound ends, and records which.
+    /// Polls each node until it is ready or `timeout` expires, and records the result.
     async fn reach_all(&self, at: &str, bound: Duration) -> Result<(), String> {
         let (mut all, began) = (Ok(()), Instant::now());
         for (member, said) in self.members.iter().zip(&self.settings().cluster.nodes) {
@@ -272,12 +273,12 @@ impl Live {
         cluster_file(&self.crew.plan.system).expect("the run has begun with it")
     }
 
-    /// Load goes on; every node is asked until it is ready.
+    /// Runs the recovery phase: the workload continues while waiting for all nodes to be ready.
     async fn recover(&self, began: Instant, activity: &Activity) -> Result<(), Stop> {
         self.crew.enter_phase("recovery");
         let recovery = Recovery::begin(activity);
         let timing = self.crew.plan.timing;
-        // Not becoming ready is a finding, which the judge weighs.
+        // A node that does not become ready is recorded as a finding for the checker.
         let bound = Duration::from_millis(timing.recovery_bound_ms);
         let _ = self.crew.unless_stopped(self.reach_all("recovery", bound)).await?;
         let end = began + Duration::from_millis(timing.total_ms());

@@ -1,5 +1,5 @@
-//! Which faults of somebody's cluster have begun and not ended: kept on disk, so that the next start
-//! knows of them, whatever ended this one.
+//! Persists the unhealed faults of an existing cluster, so that a later run can heal them however
+//! this run ends.
 
 use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
@@ -16,47 +16,47 @@ use crate::results::stored;
 use crate::systems::SystemPlan;
 use crate::systems::program::sha256_of;
 
-/// The field that holds the format of the file.
+/// Name of the JSON field that holds the file's format version.
 const FORMAT: &str = "squall_open_faults";
 
-/// What the file says.
+/// The contents of a ledger file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct OpenFaults {
-    /// The folder of the run that began them.
+    /// Directory of the run that injected the faults.
     pub(crate) run: PathBuf,
-    /// The cluster file, with the commands that end them.
+    /// The cluster file, including the commands that heal the faults.
     pub(crate) system: SystemPlan,
-    /// Names of faults, and of the nodes that they hit.
+    /// The unhealed faults, as pairs of fault name and target node.
     pub(crate) open: BTreeSet<(String, String)>,
 }
 
-/// The file of one cluster.
+/// The on-disk record of one cluster's unhealed faults.
 #[derive(Debug)]
 pub(crate) struct Ledger {
     path: PathBuf,
     known: Mutex<Option<OpenFaults>>,
 }
 
-/// Keeps other runs away from some nodes until it is dropped.
+/// File locks that keep other runs from using a set of nodes until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct Claim {
     _locks: Vec<File>,
 }
 
-/// The two processes of a run. Either may outlive the other.
+/// The process of a run that holds node locks. Each has its own, as either may outlive the other.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Holder {
-    /// The one that a person has started.
+    /// The process that the user started.
     Run,
-    /// The one that injects.
+    /// The worker process that injects faults.
     Worker,
 }
 
 impl Claim {
-    /// Makes sure that no other run uses one of these nodes.
+    /// Locks `nodes` against use by other runs.
     ///
     /// # Errors
-    /// If one does.
+    /// If another run is using one of the nodes.
     pub(crate) fn of(nodes: &[String], holder: Holder) -> Result<Claim> {
         Claim::below(&folder()?, nodes, holder)
     }
@@ -74,11 +74,11 @@ impl Claim {
     }
 }
 
-/// The nodes of each cluster that has a fault open and shares one of these: the file may list other
-/// nodes today.
+/// Returns the node list of each cluster that has unhealed faults and shares a node with `nodes`.
+/// Overlap suffices, because the cluster file may have been edited since.
 ///
 /// # Errors
-/// If the lists of open faults cannot be read.
+/// If the state directory cannot be read.
 pub(crate) fn clusters_with(nodes: &[String]) -> Result<Vec<Vec<String>>> {
     clusters_below(&folder()?, nodes)
 }
@@ -90,7 +90,7 @@ fn clusters_below(folder: &Path, nodes: &[String]) -> Result<Vec<Vec<String>>> {
     {
         let path = entry.with_context(|| format!("cannot read {}", folder.display()))?.path();
         let is_list = path.extension().is_some_and(|end| end == "json");
-        // Whoever uses that cluster is told of a file that cannot be read.
+        // Skip an unreadable ledger; a run against that cluster will report it.
         let open: Option<OpenFaults> = is_list.then(|| stored::read(&path, FORMAT).ok()?).flatten();
         let Some(SystemPlan::ClusterFile(then)) = open.map(|open| open.system) else { continue };
         if then.cluster.nodes.iter().any(|node| nodes.contains(node)) {
@@ -101,10 +101,10 @@ fn clusters_below(folder: &Path, nodes: &[String]) -> Result<Vec<Vec<String>>> {
 }
 
 impl Ledger {
-    /// The ledger of the cluster with these nodes.
+    /// Opens the ledger of the cluster that consists of `nodes`.
     ///
     /// # Errors
-    /// If its folder cannot be made, or the file cannot be read.
+    /// If the state directory cannot be created or the ledger cannot be read.
     pub(crate) fn of(nodes: &[String]) -> Result<Ledger> {
         Ledger::below(&folder()?, nodes)
     }
@@ -119,16 +119,16 @@ impl Ledger {
         Ok(Ledger { path, known: Mutex::new(known) })
     }
 
-    /// What is open, if anything is.
+    /// Returns the unhealed faults, or `None` if there are none.
     pub(crate) fn left(&self) -> Option<OpenFaults> {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         known.clone().filter(|known| !known.open.is_empty())
     }
 
-    /// Notes that a fault is about to begin.
+    /// Records that `faults` are about to be injected.
     ///
     /// # Errors
-    /// If that cannot be written: then it must not begin.
+    /// If the ledger cannot be written, in which case the faults must not be injected.
     pub(crate) fn begin(
         &self,
         (run, system): (&Path, &SystemPlan),
@@ -141,11 +141,12 @@ impl Ledger {
         self.write(known.as_ref())
     }
 
-    /// Lets the commands of a newer cluster file end what is open, if it defines all of it: somebody may
-    /// have mended them. The nodes stay as they were listed then, as faults name them by their places.
+    /// Takes the fault commands from a newer cluster file, in case the user has fixed them,
+    /// provided that it defines all unhealed faults. Keeps the old node list, because faults refer
+    /// to nodes by position.
     ///
     /// # Errors
-    /// If that cannot be written.
+    /// If the ledger cannot be written.
     pub(crate) fn adopt(&self, system: &SystemPlan) -> Result<()> {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let kinds = system.settings().own_kinds();
@@ -162,10 +163,10 @@ impl Ledger {
         self.write(known.as_ref())
     }
 
-    /// Notes that a fault has ended.
+    /// Records that `fault` has been healed.
     ///
     /// # Errors
-    /// If that cannot be written.
+    /// If the ledger cannot be written.
     pub(crate) fn end(&self, fault: &(String, String)) -> Result<()> {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(open) = known.as_mut() {
@@ -177,7 +178,7 @@ impl Ledger {
         self.write(known.as_ref())
     }
 
-    /// Replaces the file at once, or not at all.
+    /// Replaces the ledger file atomically, or removes it if there are no unhealed faults.
     fn write(&self, known: Option<&OpenFaults>) -> Result<()> {
         let written = || -> std::io::Result<()> {
             let Some(known) = known else {
@@ -197,7 +198,7 @@ impl Ledger {
     }
 }
 
-/// Where programs keep what must outlive them (XDG Base Directory Specification).
+/// Creates and returns Squall's state directory (XDG Base Directory Specification).
 fn folder() -> Result<PathBuf> {
     let absolute = |name: &str| {
         std::env::var_os(name).map(PathBuf::from).filter(|folder| folder.is_absolute())

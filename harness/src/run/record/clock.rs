@@ -1,28 +1,28 @@
-//! The clock of a run: nanoseconds since its origin.
+//! The monotonic clock that timestamps a run's history.
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// Nanoseconds on CLOCK_MONOTONIC since the run's origin. `std::time::Instant` reads the same
-/// clock.
+/// Measures nanoseconds since the start of a run on `CLOCK_MONOTONIC`, which `std::time::Instant`
+/// also uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunClock {
     origin_ns: u64,
 }
 
 impl RunClock {
-    /// A clock whose time 0 is now.
+    /// Creates a clock whose origin is the current time.
     pub fn start() -> RunClock {
         RunClock { origin_ns: monotonic_ns() }
     }
 
-    /// Nanoseconds since the origin. Two readings may be equal, also of different threads.
+    /// Returns nanoseconds since the origin. Two readings may be equal, even across threads.
     pub fn now_ns(&self) -> u64 {
-        // The kernel promises that the clock does not go back.
+        // The kernel guarantees that this clock never goes backwards.
         monotonic_ns().saturating_sub(self.origin_ns)
     }
 
-    /// What CLOCK_MONOTONIC showed at time 0: joins the history with traces and receipts that carry
-    /// raw readings.
+    /// Returns the `CLOCK_MONOTONIC` value of the origin, which aligns the history with the raw
+    /// timestamps in traces and receipts.
     pub fn origin_ns(&self) -> u64 {
         self.origin_ns
     }
@@ -30,7 +30,7 @@ impl RunClock {
 
 fn monotonic_ns() -> u64 {
     let now = clock_gettime(ClockId::Monotonic);
-    // Both parts are never negative: the clock began at boot.
+    // Neither field is negative, because the clock starts at boot.
     now.tv_sec.unsigned_abs() * 1_000_000_000 + now.tv_nsec.unsigned_abs()
 }
 

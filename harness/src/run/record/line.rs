@@ -1,4 +1,4 @@
-//! What of a recorded entry stands in its line; the bytes are the checker's, who reads them.
+//! Converts recorder entries to history lines. The checker crate defines the line format.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -12,7 +12,7 @@ use super::handle::Entry;
 use super::transaction;
 use crate::codec;
 
-/// Appends the line of `entry`; nothing for [`Entry::Close`].
+/// Appends the history line of `entry` to `out`. Writes nothing for [`RecorderEntry::Close`].
 pub(super) fn append(out: &mut Vec<u8>, index: u64, entry: &Entry) {
     match entry {
         Entry::Invoke { time_ns, process, request, node } => match request {
@@ -53,7 +53,7 @@ pub(super) fn append(out: &mut Vec<u8>, index: u64, entry: &Entry) {
     }
 }
 
-/// The line of an invocation, or with an outcome that of its completion.
+/// Builds the invocation line of `operation`, or its completion line if `outcome` is given.
 pub(crate) fn operation_line<'a>(
     index: u64,
     time_ns: u64,
@@ -69,8 +69,8 @@ pub(crate) fn operation_line<'a>(
         Some(Outcome::Unknown(note)) => (EventType::Info, &Seen::Nothing, Some(note)),
     };
     let value = match (seen, operation.argument) {
-        // A completion that saw nothing repeats the invocation's value: foreign judges insist on
-        // it.
+        // A completion without a result repeats the invocation's value, as external checkers
+        // require.
         (Seen::Nothing, Argument::Value(value)) => LineValue::Number(value),
         (Seen::Nothing, Argument::Pair(expected, new)) => LineValue::Pair(expected, new),
         _ => line_value(seen),
@@ -102,14 +102,14 @@ fn line_value(seen: &Seen) -> LineValue<'_> {
     }
 }
 
-/// The `f` and `value` of a finding, or of a line of a log.
+/// Splits a serialised finding or log line into its `f` and `value` fields.
 pub(crate) fn name_and_value(finding: &impl Serialize) -> (String, Value) {
     let mut tagged = json(finding);
     let name = tagged["f"].as_str().expect("a finding is tagged with its name").to_owned();
     (name, tagged["value"].take())
 }
 
-/// The line of a named process.
+/// Builds a non-client event for a named process such as `harness` or `nemesis`.
 pub(crate) fn mark(index: u64, time: u64, process: &str, f: String, value: Value) -> Event {
     let process = Process::Named(process.into());
     Event {
@@ -126,7 +126,7 @@ pub(crate) fn mark(index: u64, time: u64, process: &str, f: String, value: Value
     }
 }
 
-/// A mark as it stands in a line.
+/// Serialises the payload of a non-client event.
 pub(crate) fn json(mark: &impl Serialize) -> Value {
     codec::value(mark)
 }

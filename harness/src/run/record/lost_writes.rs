@@ -1,7 +1,8 @@
-//! A test of every workload: a lost write never ends as `VALID`, whether or not its reads succeed.
+//! Tests that no workload reports `VALID` after a lost write, whether or not its final reads
+//! succeed.
 //!
-//! The workload's own clients and final reads run against a store in memory, and are recorded as in a
-//! real run.
+//! Each workload's operations and final reads run against an in-memory store and are recorded as in
+//! a real run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use crate::plan::{FINAL, OpenWorkload, WorkloadPlan};
 const CLIENTS: u32 = 4;
 const OPERATIONS: u64 = 300;
 
-/// A correct store. Each object is a list of numbers; a register or a balance is the last of them.
+/// A correct in-memory store. Each object is a list of numbers; a register or balance is the last.
 #[derive(Clone, Default)]
 struct Store(BTreeMap<Arc<str>, Vec<i64>>);
 
@@ -79,7 +80,7 @@ impl Store {
     }
 }
 
-/// A history that is being recorded, one operation after the other.
+/// Builds a history from sequential operations.
 #[derive(Clone, Default)]
 struct Recording {
     text: Vec<u8>,
@@ -108,8 +109,8 @@ impl Recording {
     }
 }
 
-/// The verdict on a run whose last write may be lost, and in which the final reads of that write's objects
-/// may fail.
+/// Simulates a run and returns its verdict. `loses_write` drops the last write, and `fails_reads`
+/// fails the final reads of that write's keys.
 fn verdict(workload: &WorkloadPlan, loses_write: bool, fails_reads: bool) -> Verdict {
     let total = workload.transactions().and_then(|kind| kind.total());
     let is_transactional = workload.transactions().is_some_and(|kind| !kind.is_alone());

@@ -1,8 +1,8 @@
-//! The last word on a history whose writer died before it could write its own: a full disk, a
-//! panic, an out-of-memory kill.
+//! Appends the end event to a history whose writer died, for example from a full disk, a panic or
+//! the OOM killer.
 //!
-//! Every prefix of a history is causally closed, so cutting lines off its end to make room for one
-//! is sound.
+//! Every prefix of a history is causally closed, so it is sound to drop trailing lines to make
+//! space for that event.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -11,15 +11,14 @@ use std::path::Path;
 use serde_json::{Value, json};
 use squall_checker::history::mark::EndReason;
 
-/// How much of the file's end is looked at: more than its longest line, which a finding with a log
-/// tail is.
+/// How much of the file's end is read; more than the longest line (a finding with a log tail).
 const TAIL_BYTES: u64 = 1 << 20;
-/// How much is cut off a full disk's history to make room for its last word: a few blocks of any
-/// file system.
+/// How much is truncated on a full disk to make space for the end event; at least a few blocks on
+/// any file system.
 const ROOM_BYTES: usize = 64 << 10;
 
-/// Appends the end mark if the history has none; returns whether it did. A cut last line is removed
-/// first.
+/// Appends an end event unless the history has one, and returns whether it did. A truncated last
+/// line is removed first.
 ///
 /// # Errors
 /// If the file cannot be read or written, or holds no complete line.
@@ -49,7 +48,7 @@ pub fn seal(path: &Path, reason: EndReason, detail: &str) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Cuts the file after `kept`, which begins at `start`, and writes the end mark there.
+/// Truncates the file after `kept`, which begins at offset `start`, and appends the end event.
 fn append(
     file: &mut File,
     start: u64,
@@ -58,7 +57,7 @@ fn append(
     detail: &str,
 ) -> io::Result<()> {
     let last: Value = serde_json::from_slice(last_line(kept)).unwrap_or_default();
-    // After the header alone the first event follows.
+    // If only the header is left, the end event gets index 0.
     let index = last["index"].as_u64().map_or(0, |index| index + 1);
     let mark = json!({
         "index": index, "time": last["time"].as_u64().unwrap_or(0), "type": "info", "process": "harness",
@@ -75,7 +74,7 @@ fn end_of_last_line(bytes: &[u8]) -> Option<usize> {
     bytes.iter().rposition(|byte| *byte == b'\n').map(|place| place + 1)
 }
 
-/// The last line of `bytes`, which end with a line end.
+/// Returns the last line of `bytes`, which must end with a newline.
 fn last_line(bytes: &[u8]) -> &[u8] {
     let line = bytes.strip_suffix(b"\n").unwrap_or(bytes);
     line.rsplit(|byte| *byte == b'\n').next().unwrap_or(line)

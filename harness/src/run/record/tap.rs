@@ -1,8 +1,7 @@
-//! The tap: what the writer takes from the queue goes to the online check, too, as long as that
-//! keeps up.
+//! Forwards recorded operations from the writer thread to the online checker.
 //!
-//! It never waits. Its buffer is bounded, and when it is full it closes for good: a history with
-//! holes would make false alarms, and the recording is worth more than the check.
+//! The tap never blocks the writer. If its bounded buffer fills up, it closes permanently: gaps
+//! would cause false positives, and the recording matters more than the online check.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,58 +12,58 @@ use squall_workloads::{Argument, Function, Outcome, Request, Seen};
 
 use super::handle::Entry;
 
-/// Lines that may wait for the check: as many as for the writer, so that a full queue fits.
+/// Capacity of the tap, equal to that of the recorder's queue so that a full queue fits.
 const TAP_LINES: usize = super::handle::QUEUE_LINES;
 
-/// A line of an operation, as the online check takes it.
+/// An invocation or completion in the form that the online checker needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TappedLine {
-    /// An operation began.
+    /// The invocation of a single-key operation.
     Invoke {
-        /// The `index` of its line.
+        /// The `index` of the history line.
         index: u64,
-        /// Its process.
+        /// The invoking process.
         process: u64,
-        /// Its key.
+        /// The key that the operation accesses.
         key: Arc<str>,
-        /// What it asks for.
+        /// The requested function and its arguments.
         asked: Asked,
-        /// Its stamp.
+        /// Timestamp on the run's clock.
         time_ns: u64,
     },
-    /// An operation ended.
+    /// The completion of a single-key operation.
     Complete {
-        /// Its process.
+        /// The process that invoked the operation.
         process: u64,
-        /// How.
+        /// The operation's outcome.
         ended: Ended,
-        /// Its stamp.
+        /// Timestamp on the run's clock.
         time_ns: u64,
     },
-    /// A transaction began or ended.
+    /// The invocation or completion of a transaction.
     Transaction {
-        /// Its line, as it stands in the file.
+        /// The serialised history line.
         line: Box<[u8]>,
-        /// Its stamp.
+        /// Timestamp on the run's clock.
         time_ns: u64,
     },
 }
 
-/// The writer's end.
+/// The sending end of a tap, owned by the recorder's writer thread.
 #[derive(Debug)]
 pub struct Tap {
     lines: Option<SyncSender<TappedLine>>,
     fell_behind: Arc<AtomicBool>,
 }
 
-/// The reader's end.
+/// The receiving end of a tap, read by the online checker.
 #[derive(Debug)]
 pub struct Tapped {
     lines: Receiver<TappedLine>,
     fell_behind: Arc<AtomicBool>,
 }
 
-/// A tap and its other end.
+/// Creates the two ends of a tap.
 pub fn tap() -> (Tap, Tapped) {
     tap_of(TAP_LINES)
 }
@@ -77,7 +76,8 @@ fn tap_of(lines_max: usize) -> (Tap, Tapped) {
 }
 
 impl Tap {
-    /// Passes on what the check needs of an entry and its line. Never blocks.
+    /// Forwards an operation's entry to the online checker, closing the tap if it is full. Never
+    /// blocks.
     pub(super) fn offer(&mut self, index: u64, entry: &Entry, line: &[u8]) {
         let (Some(lines), Some(line)) = (&self.lines, tapped(index, entry, line)) else {
             return;
@@ -92,12 +92,12 @@ impl Tap {
 }
 
 impl Tapped {
-    /// Waits for the next line; `None` when no more comes.
+    /// Blocks until the next line arrives. Returns `None` once the tap is closed.
     pub fn next(&self) -> Option<TappedLine> {
         self.lines.recv().ok()
     }
 
-    /// Whether no more comes because too much waited. To be asked after the end.
+    /// Returns whether the tap closed because it overflowed. Call after `next` returns `None`.
     pub fn fell_behind(&self) -> bool {
         self.fell_behind.load(Ordering::Relaxed)
     }
@@ -135,8 +135,8 @@ fn tapped(index: u64, entry: &Entry, line: &[u8]) -> Option<TappedLine> {
                 process: *process,
                 ended: match outcome {
                     Outcome::Ok(seen) => Ended::Ok(match (seen, operation.argument) {
-                        // A completion that saw nothing repeats the invocation's value, as its line
-                        // does.
+                        // As in the history line, a completion without a result repeats the
+                        // invocation's value.
                         (Seen::Nothing, Argument::Value(value)) => Value::Integer(value),
                         _ => value_of(seen),
                     }),

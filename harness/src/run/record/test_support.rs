@@ -1,5 +1,4 @@
-//! What tests of the recorder and of its users share: a recorder in a folder of its own, and its
-//! file read back line by line.
+//! Test helpers that create a recorder in a temporary directory and read its history back.
 
 use std::io::BufRead;
 
@@ -9,12 +8,12 @@ use tempfile::TempDir;
 
 use super::{Recorder, RunClock};
 
-/// A header with nothing in it.
+/// Returns a header with default values only.
 pub(crate) fn bare_header() -> Header {
     serde_json::from_str(r#"{"squall_history":1}"#).expect("every other field has a default")
 }
 
-/// A recorder whose file is `history.jsonl` in the folder.
+/// Creates a recorder that writes `history.jsonl` in a new temporary directory.
 pub(crate) fn recorder() -> (TempDir, Recorder) {
     let folder = TempDir::new().expect("tests may write to the temporary folder");
     let recorder =
@@ -23,7 +22,7 @@ pub(crate) fn recorder() -> (TempDir, Recorder) {
     (folder, recorder)
 }
 
-/// The lines after the header.
+/// Reads the events of the history in `dir`.
 pub(crate) fn events(folder: &TempDir) -> Vec<Event> {
     let file =
         std::fs::File::open(folder.path().join("history.jsonl")).expect("the recorder made it");

@@ -1,5 +1,4 @@
-//! Tests of the recorder: what stands in the file, in which order, and what happens when it cannot
-//! be written.
+//! Tests of the recorder: the content and order of history lines, and the handling of write errors.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -22,7 +21,7 @@ fn runtime() -> tokio::runtime::Runtime {
         .expect("a runtime can be built")
 }
 
-/// One operation of one process that takes no time.
+/// Records an operation with a duration of zero.
 async fn record(
     handle: &RecorderHandle,
     process: u64,
@@ -101,7 +100,7 @@ fn writes_what_a_person_can_read() {
     "#);
 }
 
-/// Replaces the number after `"time":`.
+/// Replaces the number after `"time":` with `T`.
 fn without_time(line: &str) -> String {
     let (before, after) = line.split_once("\"time\":").expect("every line has a time");
     let digits = after.find(|letter: char| !letter.is_ascii_digit()).expect("the line goes on");
@@ -136,7 +135,7 @@ fn never_writes_over_an_older_history() {
     recorder.close().expect("the file can be written");
 }
 
-/// A register behind a lock, driven by several threads at once; returns the file's lines.
+/// Records concurrent clients of a mutex-protected register and returns the history's events.
 fn record_concurrent_load(n_clients: u64, n_operations: u64) -> Vec<Event> {
     let (folder, recorder) = recorder();
     let store = Arc::new(Mutex::new(None::<i64>));
@@ -212,7 +211,7 @@ fn every_prefix_of_the_file_is_causally_closed() {
 
 #[test]
 fn a_full_queue_delays_operations_and_loses_none() {
-    // More lines than the queue holds, faster than the writer looks.
+    // Produces more lines than the queue holds, faster than the writer drains it.
     let n_operations = super::QUEUE_LINES as u64 / 4;
     let events = record_concurrent_load(4, n_operations);
     assert_eq!(events.len() as u64, 4 * n_operations * 2);
@@ -233,7 +232,7 @@ fn room_that_was_not_used_comes_back() {
     assert_eq!(events(&folder).len(), 1, "an operation that was dropped stays open");
 }
 
-/// A disk that is full after some bytes: it takes what fits and then fails, as a file system does.
+/// A mock disk that, like a file system, accepts a partial write and then fails as full.
 struct SmallDisk {
     left: usize,
     file: Arc<Mutex<Vec<u8>>>,

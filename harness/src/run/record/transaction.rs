@@ -1,11 +1,11 @@
-//! The lines of transactions, in the shape of Jepsen's histories.
+//! Converts transactions to history events in Jepsen's format.
 
 use serde_json::{Map, Value, json};
 use squall_checker::history::event::{Event, EventType, Process};
 use squall_workloads::{Micro, Outcome, Purpose, Seen, Transaction};
 
-/// The line of an invocation, or with an outcome that of its completion. `seen` is what each
-/// micro-operation saw.
+/// Builds the invocation event of `transaction`, or its completion event if `completion` gives the
+/// outcome and the values that the micro-operations observed.
 pub(crate) fn event(
     (index, time): (u64, u64),
     process: u64,
@@ -37,7 +37,7 @@ pub(crate) fn event(
     }
 }
 
-/// The word that says what a transaction is.
+/// Returns the `f` field of a transaction's event.
 fn name(transaction: &Transaction) -> &'static str {
     match transaction.purpose() {
         Purpose::Transfer { .. } => "transfer",
@@ -52,12 +52,12 @@ fn name(transaction: &Transaction) -> &'static str {
     }
 }
 
-/// The step of an operation on a queue or a lock.
+/// Returns the only micro-operation of a queue or lock operation; `None` for real transactions.
 pub(crate) fn alone(transaction: &Transaction) -> Option<&Micro> {
     transaction.micros().first().filter(|_| *transaction.purpose() == Purpose::Alone)
 }
 
-/// A transaction as its line has it. Without `seen` it has only been asked for.
+/// Returns the `value` field of a transaction's event. `observed` is empty unless it succeeded.
 fn value(transaction: &Transaction, seen: &[Seen]) -> Value {
     match transaction.purpose() {
         Purpose::Transfer { from, to, amount } => {

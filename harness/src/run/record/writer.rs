@@ -1,5 +1,5 @@
-//! The writer thread: takes lines from the queue, in their order, and hands them to the disk in
-//! large pieces.
+//! The recorder's writer thread, which serialises queued entries in order and writes them in large
+//! batches.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -13,20 +13,20 @@ use super::handle::Entry;
 use super::tap::Tap;
 use super::{Recorded, line};
 
-/// Pause between two looks into the queue; also what a killed harness loses at most. At 200,000
-/// operations per second 8,000 lines gather in it, an eighth of the queue.
+/// Interval between polls of the queue, and so the most that a killed harness loses. At 200,000
+/// operations per second, 8,000 lines (an eighth of the queue) accumulate in this time.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// A piece is handed to the disk when it is this large, even if the queue holds more: past this
-/// size a larger write is no faster.
+/// Buffer size at which a write is issued even if more entries are queued. Larger writes are no
+/// faster.
 const PIECE_BYTES: usize = 256 * 1024;
 
-/// Lines after which their room is given back while more are being taken.
+/// While draining the queue, capacity is released after every this many lines.
 const GIVE_BACK_LINES: usize = 1024;
 
-/// Where the history is written to.
+/// The destination of a history; a file except in tests.
 pub(super) trait Disk: Write + Send {
-    /// Makes everything that was written durable.
+    /// Makes all previous writes durable.
     fn sync(&mut self) -> io::Result<()>;
 }
 
@@ -36,7 +36,7 @@ impl Disk for File {
     }
 }
 
-/// The writer's state.
+/// The state of the thread that writes the history file.
 pub(super) struct Writer {
     disk: Box<dyn Disk>,
     queue: Receiver<Entry>,
@@ -47,12 +47,12 @@ pub(super) struct Writer {
     recorded: Recorded,
 }
 
-/// What a look into the queue found at its end.
+/// The state of the queue after it has been drained.
 #[derive(PartialEq, Eq)]
 enum Look {
-    /// Nothing more for now.
+    /// More entries may follow.
     Emptied,
-    /// Nothing more for ever.
+    /// The recorder has been closed.
     Closed,
 }
 
@@ -77,14 +77,14 @@ impl Writer {
         }
     }
 
-    /// Writes until the recorder is closed or the disk fails. Either way no operation begins
-    /// afterwards.
+    /// Writes until the recorder is closed or a write fails. No operation can start afterwards.
     pub(super) fn run(mut self) -> io::Result<Recorded> {
         let result = self.write_all();
-        // The reason first: whoever finds the room closed may ask for it at once.
+        // Publish the error before closing the semaphore: clients look it up as soon as they see
+        // that.
         if let Err(error) = &result {
             tracing::error!(%error, "cannot continue writing the history file");
-            // Nobody listens if the run is over.
+            // There is no receiver if the run is already over.
             let _ = self.failing.send(Some(error.to_string()));
         }
         self.room.close();
@@ -98,7 +98,7 @@ impl Writer {
             if look == Look::Closed {
                 return self.disk.sync();
             }
-            // Woken early when the recorder closes and when a client waits for room.
+            // Unparked early when the recorder closes or a client waits for capacity.
             std::thread::park_timeout(LOOK_EVERY);
         }
     }

@@ -1,13 +1,12 @@
-//! The trace rules of a Raft run, asked while it goes on: a thread that follows every node's trace
-//! and stops the run at the first breach.
+//! Checks the Raft trace rules online: a thread tails every node's trace and stops the run at the
+//! first violation.
 //!
-//! **Why its word is sound.** A round notes the time, then reads what every file holds, then
-//! settles up to that time. A node hands an event to the kernel before anything that depends on it
-//! leaves, so all that an event of that time rests on was written by then, and this round has read
-//! it (`RaftRules::settle`). A node that is paused between an event's stamp and its write, or is
-//! killed there, told nobody: its line comes in a later round or never, and nothing that was judged
-//! rests on it. All this asks that the nodes' clocks agree; where they do not, the watch ends. What
-//! rests on a silence is left to the judge.
+//! **Soundness.** Each round takes a timestamp, reads all trace files, and then checks events up to
+//! that timestamp (`RaftRules::settle`). A node writes an event before it sends anything that
+//! depends on it, so the round has read every cause of the events that it checks. A node that is
+//! paused or killed between timestamping and writing an event has sent nothing, so no checked event
+//! depends on the missing line. This requires the nodes' clocks to agree; otherwise the online
+//! check gives up. Rules that depend on the absence of an event are left to the final check.
 
 mod tail;
 
@@ -28,28 +27,28 @@ use self::tail::Tail;
 use super::lifeline::{Stop, StopSwitch};
 use crate::run::record::{RecorderHandle, RunClock};
 
-/// Between two rounds: a breach is told in the round that begins next after its last event. A round
-/// costs a few system calls per node.
+/// Interval between rounds, and so the delay in reporting a violation. A round costs a few system
+/// calls per node.
 const BEAT: Duration = Duration::from_millis(250);
 
-/// Most events that are read and not judged yet, about 100 MiB: those of seconds in which the rules
-/// did not keep up, or of a node whose clock says that all it does is yet to come.
+/// Limit on events that are read but not yet checked (about 100 MiB). They pile up if the rules
+/// fall behind or a node's clock is in the future.
 const WAITING_MAX: usize = 1 << 20;
 
-/// Longest message in a sentence, in characters.
+/// Messages are truncated to this many characters when reported.
 const MESSAGE_CHARS_MAX: usize = 200;
 
-/// The running watch.
+/// Handle to the thread that checks node traces online.
 pub(super) struct TraceWatch {
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl TraceWatch {
-    /// Starts the thread. `traces` is where each node writes.
+    /// Starts the thread. `traces` maps each node to its trace file.
     ///
     /// # Errors
-    /// If the system gives no more threads.
+    /// If the thread cannot be spawned.
     pub(super) fn start(
         traces: BTreeMap<String, PathBuf>,
         history: RecorderHandle,
@@ -67,7 +66,7 @@ impl TraceWatch {
         Ok(TraceWatch { stop, thread: Some(thread) })
     }
 
-    /// Ends the thread. Nothing is said after that: the end of the history may be recorded.
+    /// Stops and joins the thread, so that no finding can follow the history's end event.
     pub(super) fn end(mut self) {
         self.finish();
     }
@@ -105,7 +104,7 @@ impl Watcher {
             }
             match outcome.word {
                 Word::Nothing => {}
-                // The first one is enough: it stops the run.
+                // The first violation stops the run.
                 Word::Alarm(alarm) => return self.report(&alarm, &clock),
                 Word::GivenUp(why) => return self.give_up(why),
             }
@@ -148,11 +147,11 @@ impl Watcher {
     }
 }
 
-/// What a round came to.
+/// The result of one round of online trace checking.
 #[derive(Debug)]
 struct Outcome {
     word: Word,
-    /// Traces that are not followed any more, with the reason.
+    /// An error message for each trace that became unreadable in this round.
     unreadable: Vec<String>,
 }
 
@@ -160,15 +159,15 @@ struct Outcome {
 enum Word {
     Nothing,
     Alarm(Alarm),
-    /// No further round can say anything; why, lower case, without a full stop.
+    /// Checking cannot continue. The reason is in lower case, without a full stop.
     GivenUp(String),
 }
 
-/// Files in, breaches out; it has no thread and no clock of its own.
+/// Checks growing trace files round by round. The caller supplies the thread and the clock.
 #[derive(Debug)]
 struct Rounds {
     rules: RaftRules,
-    /// Of the nodes that are followed.
+    /// Readers for the traces that are still readable, by node.
     tails: LiteMap<String, Tail>,
     piece: Vec<u8>,
     n_waiting_max: usize,
@@ -184,10 +183,10 @@ impl Rounds {
         }
     }
 
-    /// Reads what is new of every trace and judges what can be judged. `mono_ns` is the monotonic
-    /// clock.
+    /// Reads the new lines of every trace and checks the settled events. `mono_ns` reads the
+    /// monotonic clock.
     fn next(&mut self, mono_ns: impl Fn() -> u64) -> Outcome {
-        // Before the first byte is read: see the module's header.
+        // Soundness requires this timestamp to precede all reads; see the module documentation.
         let drained_from_ns = mono_ns();
         let Rounds { rules, tails, piece, n_waiting_max } = self;
         for (node, tail) in tails.iter_mut() {
@@ -219,15 +218,16 @@ impl Rounds {
         if let Some(alarm) = self.rules.alarm() {
             return Word::Alarm(alarm);
         }
-        // While nodes run, doubts are about clocks alone, and without them no round knows what it
-        // may judge.
+        // While nodes run, the only possible doubts concern clocks, and without reliable clocks a
+        // round cannot tell which events are settled.
         let doubt = self.rules.doubts(&Conditions::default()).into_iter().next();
         doubt.map_or(Word::Nothing, |doubt| {
             Word::GivenUp(format!("in the trace of {}, {}", doubt.node, doubt.reason))
         })
     }
 
-    /// Follows traces no more that cannot be read on. What the others show stays judged.
+    /// Stops tailing the traces that have errors and returns a message for each. The other traces
+    /// are still checked.
     fn leave_unreadable(&mut self) -> Vec<String> {
         let left = self.rules.errors().filter(|(node, _)| self.tails.contains_key(*node));
         let left: Vec<(String, String)> = left

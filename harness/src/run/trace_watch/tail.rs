@@ -1,8 +1,8 @@
-//! One node's trace while the node writes it: the whole lines that were added since the last look.
+//! Tails a node's trace file, returning only complete lines.
 //!
-//! **A line without an end is left in the file**, not taken and remembered: SIGKILL may have met
-//! the write in its middle, and then the node's next life cuts it off before it appends. What was
-//! taken would be glued to a line that it never belonged to.
+//! A partial last line is left unread rather than buffered. SIGKILL may have interrupted the write,
+//! and the restarted node then truncates that line before appending. A buffered fragment would be
+//! joined to an unrelated line.
 
 use std::fs::File;
 use std::io;
@@ -11,30 +11,30 @@ use std::path::PathBuf;
 
 use squall_checker::history::read::LINE_BYTES_MAX;
 
-/// Bytes read at once: what a busy node writes within a few beats.
+/// Read buffer size; about what a busy node writes in a few rounds.
 const PIECE_BYTES: usize = 1 << 18;
 
-/// The place up to which a trace was taken.
+/// Reads the lines that are appended to one trace file.
 #[derive(Debug)]
 pub(super) struct Tail {
     path: PathBuf,
     file: Option<File>,
-    /// Up to the end of the last line that was taken.
+    /// File offset just past the last line consumed.
     taken_bytes: u64,
 }
 
 impl Tail {
-    /// Of the trace at `path`, which may not be there yet.
+    /// Creates a reader for `path`, which need not exist yet.
     pub(super) fn of(path: PathBuf) -> Tail {
         Tail { path, file: None, taken_bytes: 0 }
     }
 
-    /// Hands over, in pieces of whole lines, what the file holds at this moment and did not at the
-    /// last look; perhaps some lines more. `piece` is room that several tails share.
+    /// Passes at least all complete lines appended since the last call to `consume`, in chunks.
+    /// `buffer` is scratch space that can be shared between readers.
     ///
     /// # Errors
-    /// If the file cannot be opened or read, or has become shorter than what was taken. One that is
-    /// not there yet is no error.
+    /// If the file cannot be opened or read, or has shrunk below the consumed offset. A missing
+    /// file is not an error.
     pub(super) fn read_on(
         &mut self,
         piece: &mut Vec<u8>,
@@ -48,8 +48,7 @@ impl Tail {
                 Err(error) => return Err(error),
             },
         };
-        // Not to the end, wherever that is by then: a node that writes fast must not keep the
-        // others from their turn.
+        // Stop at the current length, so that a fast writer cannot starve the other traces.
         let length = file.metadata()?.len();
         if length < self.taken_bytes {
             let what = format!(
@@ -68,7 +67,7 @@ impl Tail {
                     piece.resize(piece.len() * 2, 0);
                     continue;
                 }
-                // No line is so long: whoever takes it says so.
+                // Too long for a valid line; let the consumer report it.
                 None => n_read,
             };
             take(&piece[..whole]);
@@ -80,7 +79,7 @@ impl Tail {
     }
 }
 
-/// Fills the piece as far as the file goes.
+/// Reads from `offset` until `buffer` is full or the file ends, and returns the byte count.
 fn read_at(file: &File, piece: &mut [u8], begin: u64) -> io::Result<usize> {
     let mut n_read = 0;
     while n_read < piece.len() {
@@ -168,7 +167,8 @@ mod tests {
         }
     }
 
-    /// What a SIGKILL left half written, the next life cuts off (`node/src/driver/trace_file.rs`).
+    /// A restarted node truncates the partial line that SIGKILL left
+    /// (`node/src/driver/trace_file.rs`).
     #[test]
     fn a_restarted_nodes_lines_are_not_glued_to_the_half_line_of_its_former_life() {
         let mut trace = Trace::new();

@@ -1,4 +1,5 @@
-//! Rounds over real files, without the thread and with a clock that the test moves.
+//! Tests of online trace checking. Most poll real files directly, with a manual clock and without
+//! the watcher thread.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;
@@ -10,7 +11,7 @@ use super::{BEAT, Outcome, Rounds, TraceWatch, WAITING_MAX, Word};
 use crate::run::lifeline::{Stop, StopSwitch};
 use crate::run::record::test_support::{events, recorder};
 
-/// Three nodes' folders, and the lines that they write.
+/// Trace files of three nodes, with their watcher and a manual clock.
 struct Cluster {
     folder: TempDir,
     rounds: Rounds,
@@ -45,7 +46,7 @@ impl Cluster {
         assert_eq!((word, unreadable), (Word::Nothing, Vec::new()));
     }
 
-    /// The rule of the alarm that this round raises.
+    /// Polls once, expects an alarm and returns the name of the violated rule.
     #[track_caller]
     fn alarm(&mut self) -> &'static str {
         match self.round().word {
@@ -68,7 +69,7 @@ fn line(
 }
 
 fn start(node: &str, incarnation: u64, mono_ns: u64) -> String {
-    // A later life finds the vote of the first.
+    // A restarted node recovers the vote of its first incarnation.
     let (term, vote) = if incarnation == 1 { (0, None) } else { (1, Some("n1")) };
     let event = json!({
         "kind": "raft_start", "member": node, "term": term, "vote": vote, "base": [0, 0], "last": [0, 0], "commit": 0, "applied": 0,
@@ -104,8 +105,8 @@ fn an_event_that_is_later_than_the_rounds_begin_waits_for_the_next_round() {
     assert_eq!(cluster.alarm(), "trace T2");
 }
 
-/// A half line is a write in progress, or what a SIGKILL left; a second vote that was never written
-/// whole was never cast.
+/// A partial line is a write in progress or was left by SIGKILL. A second vote whose line is
+/// incomplete was never cast.
 #[test]
 fn a_half_line_is_no_event_and_its_nodes_next_life_goes_on() {
     let mut cluster = Cluster::new();

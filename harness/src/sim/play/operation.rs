@@ -1,4 +1,4 @@
-//! One operation or transaction of a client: its attempts, its session, and how it ends.
+//! Executes a simulated client's operation: attempts, session set-up, timeouts and completion.
 
 use squall_node::core::ClientRef;
 use squall_node::message::{Outcome as Answer, RequestBody, RequestHeader};
@@ -9,7 +9,7 @@ use crate::sim::client;
 use crate::sim::store::Store;
 
 impl<S: Store> Play<'_, S> {
-    /// One step of a client that waits for nothing.
+    /// Asks an idle client's generator for its next step and carries it out.
     pub(super) fn turn(&mut self, place: usize) {
         if self.clients[place].is_done || self.clients[place].open.is_some() {
             return;
@@ -27,7 +27,7 @@ impl<S: Store> Play<'_, S> {
         }
     }
 
-    /// Makes an attempt at a client's open operation, or asks for the session that it needs.
+    /// Attempts a client's pending operation, first opening a session if it needs one.
     pub(super) fn attempt(&mut self, place: usize) {
         let leader = || self.places.iter().position(|at| is_leader(self.store, &self.cluster, *at));
         let node = self.clients[place].choose_node(&self.names, leader);
@@ -42,7 +42,7 @@ impl<S: Store> Play<'_, S> {
         }
     }
 
-    /// Sends a client's open operation.
+    /// Records the invocation of a client's pending operation and sends it.
     fn ask(&mut self, place: usize, node: usize, in_session: bool) {
         let session = if in_session { self.clients[place].session_for_change() } else { Ok(None) };
         match session {
@@ -71,15 +71,15 @@ impl<S: Store> Play<'_, S> {
             client: Some(self.client_names[place].clone()),
             seq: Some(if opens_session { 0 } else { self.clients[place].stamp() }),
             session,
-            // As on the wire: the node gives up a tenth earlier than its client.
+            // As in a real run, the node's deadline is 10 % shorter than the client's.
             deadline_ms: Some(if opens_session { timeout_ms } else { timeout_ms * 9 / 10 }),
             lamport: None,
         };
         let reference = ClientRef { connection: place as u64, request };
         let now_ns = self.cluster.now_ns();
-        // Whether it is up was looked at in this very moment.
+        // The caller has just checked that the node is up.
         self.cluster.request(self.places[node], reference, header, body);
-        // All have the same time, so the last one asked is the last one given up.
+        // All requests have the same timeout, so appending keeps the queue sorted.
         let due_ns = now_ns + timeout_ms * NS_PER_MS;
         self.deadlines.push_back((due_ns, place, request));
         if self.deadlines.len() == 1 {
@@ -87,7 +87,7 @@ impl<S: Store> Play<'_, S> {
         }
     }
 
-    /// Clients give up what is due and was not answered.
+    /// Times out all overdue client requests and schedules the next timeout.
     pub(super) fn give_up(&mut self) {
         let now_ns = self.cluster.now_ns();
         while let Some((due_ns, place, request)) = self.deadlines.front().copied() {
@@ -103,7 +103,7 @@ impl<S: Store> Play<'_, S> {
         }
     }
 
-    /// Writes the invocation down, unless an earlier attempt did.
+    /// Records the invocation, unless an earlier attempt already did.
     fn invoke(&mut self, place: usize, node: usize) {
         let now_ns = self.cluster.now_ns();
         if let Some((process, request)) = self.clients[place].invoke(now_ns, node) {
@@ -111,7 +111,7 @@ impl<S: Store> Play<'_, S> {
         }
     }
 
-    /// A client's request is answered.
+    /// Handles the response to a client's request.
     pub(super) fn answered(&mut self, place: usize, answer: Answer) {
         let Some(open) = &self.clients[place].open else { return };
         let node = open.node;
@@ -135,12 +135,12 @@ impl<S: Store> Play<'_, S> {
         }
     }
 
-    /// A client's request will not be answered any more.
+    /// Handles a client request that timed out or lost its connection.
     pub(super) fn unanswered(&mut self, place: usize, outcome: Outcome) {
         let Some(open) = &self.clients[place].open else { return };
         let node = open.node;
         match (open.opens_session, outcome) {
-            // Of the operation itself, nothing was sent.
+            // Only the session request was sent, so the operation itself definitely failed.
             (true, Outcome::Unknown(note)) => {
                 self.conclude(place, node, Outcome::Failed(note), false)
             }
@@ -148,8 +148,8 @@ impl<S: Store> Play<'_, S> {
         }
     }
 
-    /// Ends an attempt: it is made again, or the operation ends and its client goes on, after a
-    /// pause if its node was not there.
+    /// Ends an attempt and records its outcome. The client then retries or moves on to its next
+    /// operation, after a delay if its node was unreachable.
     fn conclude(&mut self, place: usize, node: usize, outcome: Outcome, was_prepared: bool) {
         self.invoke(place, node);
         let now_ns = self.cluster.now_ns();
@@ -162,7 +162,8 @@ impl<S: Store> Play<'_, S> {
         if was_prepared && !after.is_again && after.pause_ns == 0 {
             return self.turn(place);
         }
-        // By a timer: a node that refuses must not be asked again and again within one moment.
+        // Continue through a timer, so that a refusing node is not retried endlessly in one
+        // instant.
         let next = if after.is_again { Timer::Again(place) } else { Timer::Turn(place) };
         self.call_at(now_ns + after.pause_ns, next);
     }

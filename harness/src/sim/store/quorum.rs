@@ -1,4 +1,4 @@
-//! The quorum store in the simulator.
+//! Adapts the built-in quorum store to the simulator.
 
 use squall_node::bugs::Planted;
 use squall_node::members::{Members, NodeIndex, Text};
@@ -11,16 +11,16 @@ use super::Store;
 use crate::plan::node_names;
 use crate::systems::quorum::{Settings, Versions, siblings};
 
-/// A quorum cluster.
+/// The configuration of a simulated quorum cluster.
 pub(in crate::sim) struct Quorum {
-    /// Of each node.
+    /// One configuration per node.
     configs: Vec<QuorumConfig>,
     ring: Ring,
 }
 
 impl Quorum {
     /// # Errors
-    /// A sentence with the number that does not fit.
+    /// If a setting is invalid; the message names it.
     pub(in crate::sim) fn new(settings: &Settings) -> Result<Quorum, String> {
         let names = node_names(settings.nodes);
         let members = Members::new(names.iter().map(String::as_str))?;
@@ -54,7 +54,7 @@ impl Quorum {
                 .unwrap_or(0),
             vnodes: VNODES_DEFAULT,
             domains: domains.clone(),
-            // What a node's command line has where nothing is given; a test holds them together.
+            // The defaults of the node's command line; a test checks that they match.
             call_timeout_ms: 300,
             op_timeout_ms: 1000,
             planted,
@@ -87,7 +87,7 @@ impl Store for Quorum {
     }
 
     fn request(&self, request: &Request) -> RequestBody {
-        // A store without transactions refuses an empty one.
+        // This store has no transactions and refuses even an empty one.
         let Request::Operation(operation) = request else {
             return RequestBody::Transaction { parts: Vec::new() };
         };
@@ -168,7 +168,7 @@ mod tests {
         let files = NodeFiles { data: "data".into(), trace: "trace".into(), gate: None };
         let system = SystemPlan::Quorum(settings.clone()).open().unwrap();
         let command = system.command(&members[1], Peers::from(&members[..]), &files);
-        // The first word is `node`, which stands where a parser expects the program's name.
+        // The first argument, `node`, takes the place of the program name.
         let Command::Quorum(args) = Program::try_parse_from(&command.args).unwrap().node.store
         else {
             panic!("a quorum node was asked for");

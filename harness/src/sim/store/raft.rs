@@ -1,5 +1,5 @@
-//! The Raft store in the simulator. What its clients ask and make of an answer is decided where
-//! real clients do, in `systems/raft.rs`.
+//! Adapts the built-in Raft store to the simulator. Requests and responses are interpreted by the
+//! same code as for real clients, in `systems/raft.rs`.
 
 use serde_json::Value;
 use squall_node::bugs::Planted;
@@ -13,7 +13,7 @@ use crate::plan::node_names;
 use crate::systems::raft::{Reads, Settings, conclude, error_note, with_request};
 use crate::systems::wire::{Note, Part, Reply, Request};
 
-/// A Raft cluster.
+/// The configuration of a simulated Raft cluster.
 pub(in crate::sim) struct Raft {
     settings: Settings,
     members: Members,
@@ -22,7 +22,7 @@ pub(in crate::sim) struct Raft {
 
 impl Raft {
     /// # Errors
-    /// A sentence with the setting that does not fit.
+    /// If a setting is invalid; the message names it.
     pub(in crate::sim) fn new(settings: &Settings) -> Result<Raft, String> {
         let names = node_names(settings.nodes);
         let raft = Raft {
@@ -34,8 +34,7 @@ impl Raft {
         Ok(raft)
     }
 
-    /// What one node is started with. The births of a run's nodes differ from each other's; that
-    /// they differ from those of other runs is of no use here.
+    /// Returns a node's configuration. Its `birth` ID only needs to be unique within the run.
     fn config(&self, me: NodeIndex, seed: u64) -> RaftConfig {
         RaftConfig {
             nodes: self.members.clone(),
@@ -50,7 +49,7 @@ impl Raft {
                 Reads::Local => Served::Local,
             },
             snapshot_every: u64::from(self.settings.snapshot_every),
-            // What a node's command line has where nothing is given; a test holds them together.
+            // The defaults of the node's command line; a test checks that they match.
             election_ms: 300,
             heartbeat_ms: 50,
             sessions_max: 1024,
@@ -95,7 +94,7 @@ impl Store for Raft {
     }
 }
 
-/// A part of a transaction as a node reads it.
+/// Converts a transaction's micro-operation from the client's wire type to the node's.
 fn part_of(part: &Part<'_>) -> NodePart {
     match part {
         Part::Get { key } => NodePart::Get { key: (*key).into() },
@@ -111,7 +110,7 @@ fn part_of(part: &Part<'_>) -> NodePart {
     }
 }
 
-/// A request as a node reads it.
+/// Converts a request from the client's wire type to the node's.
 fn body_of(request: &Request<'_>) -> RequestBody {
     match *request {
         Request::Get { key } => RequestBody::Get { key: key.into() },
@@ -139,7 +138,7 @@ fn body_of(request: &Request<'_>) -> RequestBody {
     }
 }
 
-/// An answer as a client reads it. Clients of a workload ask for nothing else.
+/// Converts a node's response to the client's wire type. Covers only replies to workload requests.
 fn reply_of(answer: Answer) -> Reply {
     let note = |kind: &str, message: &str, leader: Option<String>| Note {
         kind: kind.to_owned(),

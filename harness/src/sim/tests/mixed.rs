@@ -1,4 +1,4 @@
-//! All that a store can do, side by side.
+//! Simulated runs of the mixed workload, which combines the workloads that a store supports.
 
 use squall_node::bugs::Bug;
 

@@ -1,4 +1,4 @@
-//! The quorum store under its plans.
+//! Simulated runs of the quorum store with sound and unsound settings.
 
 use squall_checker::trace::NodeTraces;
 use squall_nemeses::fault::partition::{Partition, Shape};
@@ -35,7 +35,7 @@ fn quorum(settings: &Settings, faults: &[&str], seed: u64) -> Plan {
     )
 }
 
-/// A plan of which a fifth of the writes are deletes.
+/// Generates a plan in which 20 % of the writes are deletes.
 fn deleting(settings: &Settings, seed: u64) -> Plan {
     let mut plan = quorum(settings, &STORM, seed);
     let WorkloadPlan::Register(options) = &mut plan.workload else {
@@ -45,7 +45,7 @@ fn deleting(settings: &Settings, seed: u64) -> Plan {
     plan
 }
 
-/// Runs seeds; panics if one is not valid. Returns how often nodes did what beside their quorums.
+/// Asserts that the run of every seed is valid. Returns the counts of maintenance events.
 fn check_valid(settings: &Settings, seeds: std::ops::Range<u64>) -> BTreeMap<&'static str, usize> {
     let mut done = BTreeMap::new();
     for seed in seeds {
@@ -57,7 +57,7 @@ fn check_valid(settings: &Settings, seeds: std::ops::Range<u64>) -> BTreeMap<&'s
     done
 }
 
-/// Adds what the nodes' traces tell of upkeep, and gets that saw several values.
+/// Counts the traces' reap, hint and repair events, and the gets that saw siblings.
 fn count_upkeep(report: &SimReport, done: &mut BTreeMap<&'static str, usize>) {
     for entry in report.logs.iter().flat_map(|log| log.entries()) {
         let name = match &entry.event {
@@ -76,7 +76,6 @@ fn count_upkeep(report: &SimReport, done: &mut BTreeMap<&'static str, usize>) {
     }
 }
 
-/// Whether this seed is found invalid.
 fn is_found(settings: &Settings, world: &World, seed: u64) -> bool {
     verdict(&run_in(&quorum(settings, &STORM, seed), world.clone())) == Verdict::Invalid
 }
@@ -201,8 +200,7 @@ fn wall_clocks_that_differ_are_found() {
     assert_found(15, 20, |seed| is_found(&settings, &world, seed));
 }
 
-/// Whether this seed is found invalid under clock faults alone; every clock that was to be wrong
-/// must have been.
+/// Returns whether the run is invalid under clock faults alone. Panics if a fault had no effect.
 fn is_found_by_clocks(settings: &Settings, seed: u64) -> bool {
     let report = run(&quorum(settings, &["clock"], seed));
     assert!(!said(&report).contains("no effect"), "seed {seed}: {}", said(&report));
@@ -262,7 +260,7 @@ fn the_outcomes_cover_what_clients_of_real_nodes_see() {
     }
 }
 
-/// A plan with these faults alone, each from the second second to the third.
+/// Builds a plan with only these faults, each active from 2 s to 3 s.
 fn with_faults(faults: Vec<Fault>) -> Plan {
     let mut plan = quorum(&SOUND, &[], 1);
     plan.requested = faults.iter().map(|fault| fault.kind().to_owned()).collect();
@@ -278,7 +276,7 @@ fn with_faults(faults: Vec<Fault>) -> Plan {
     plan
 }
 
-/// Operations of clients of this node that were invoked in the third second, by how they ended.
+/// Counts by outcome the operations sent to `node` while the faults were active.
 fn ended_at(report: &SimReport, node: &str) -> BTreeMap<Outcome, usize> {
     let mut counts = BTreeMap::new();
     let of_node = |operation: &&squall_checker::history::operation::Operation| {
@@ -297,7 +295,7 @@ fn a_paused_node_answers_nobody_and_the_others_go_on() {
     let plan = with_faults(vec![Fault::Pause(Pause { target: TargetChoice::Node("n2".into()) })]);
     let report = run(&plan);
     assert_eq!(verdict(&report), Verdict::Valid, "{}", said(&report));
-    // What was asked of it waits and is done when it goes on, within the client's patience.
+    // Requests to the paused node wait, and complete after it resumes, within the client's timeout.
     let logged = report.logs.iter().find(|log| log.node().as_ref() == "n2").unwrap();
     let silent = |entry: &squall_node::sim::TraceEntry| {
         (2_002_000_000..2_998_000_000).contains(&entry.mono_ns)
@@ -341,7 +339,7 @@ fn what_cannot_be_simulated_is_named() {
     assert!(error.contains("`etcd` cannot be simulated"), "{error}");
 }
 
-/// Values and lines are two ways to the same rules; only the lines are what real nodes write.
+/// The simulator gives the trace checker in-memory events, whereas real nodes write JSON lines.
 #[test]
 fn values_lead_the_rules_to_the_same_state_as_lines() {
     for (seed, versions) in (0..).zip([Versions::Quorum, Versions::Vector, Versions::Hlc]) {

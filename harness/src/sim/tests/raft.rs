@@ -1,4 +1,4 @@
-//! The Raft store under its plans.
+//! Simulated runs of the Raft store with sound and unsound settings.
 
 use squall_checker::history::mark::Stage;
 use squall_checker::trace::raft::RaftRules;
@@ -21,7 +21,7 @@ fn raft(settings: &Settings, seed: u64) -> Plan {
     )
 }
 
-/// Every rule holds, those over the nodes' traces included.
+/// Asserts that all rules hold, including the trace rules, and that enough operations completed.
 fn assert_valid(report: &SimReport, seed: u64) {
     assert_eq!(verdict(report), Verdict::Valid, "seed {seed}:\n{}", said(report));
     assert!(completed(report) >= 300, "seed {seed}: {:?}", outcomes(report));
@@ -46,7 +46,7 @@ fn is_valid_under_the_storm_with_snapshots_all_the_time() {
     }
 }
 
-/// Adds how often the nodes' logs took a turn that a calm cluster seldom takes.
+/// Counts the elections, log truncations and snapshots in the nodes' traces.
 fn count_turns(report: &SimReport, done: &mut BTreeMap<&'static str, usize>) {
     for entry in report.logs.iter().flat_map(|log| log.entries()) {
         let TraceEvent::Raft(event) = &entry.event else { continue };
@@ -67,10 +67,10 @@ fn five_nodes_that_read_by_leases_are_valid_under_the_storm() {
     (0..seeds(40)).for_each(|seed| assert_valid(&run(&raft(&settings, seed)), seed));
 }
 
-/// The storm with what only the system itself can do.
+/// The default fault kinds, plus those that the store performs on request.
 const WITH_REQUESTS: [&str; 5] = ["partition", "kill", "pause", "transfer", "membership"];
 
-/// How many injections of this kind the history shows at this stage.
+/// Counts the injections of `kind` that reached `stage`.
 fn staged(report: &SimReport, kind: &str, stage: Stage) -> usize {
     let of_kind = report.history.marks.iter().filter(|mark| mark.event.f == kind);
     of_kind.filter_map(|mark| mark.fault_stage()).filter(|found| found.stage == stage).count()
@@ -100,7 +100,7 @@ fn is_valid_under_transfers_and_changes_of_members() {
     );
 }
 
-/// Values and lines are two ways to the same rules; only the lines are what real nodes write.
+/// The simulator gives the trace checker in-memory events, whereas real nodes write JSON lines.
 #[test]
 fn values_lead_the_rules_to_the_same_state_as_lines() {
     for seed in 0..4 {
@@ -134,8 +134,8 @@ fn counters(retry: Retry, seed: u64) -> SimReport {
     run_in(&plan, slow())
 }
 
-/// Counters that, at the end, are lower than what was acknowledged or higher than that and all that
-/// may have happened besides: (key, value, acknowledged, may have happened).
+/// Returns `(key, value, acknowledged, indeterminate)` for each counter whose final value is
+/// outside `acknowledged..=acknowledged + indeterminate`.
 fn miscounts(report: &SimReport) -> Vec<(String, i64, i64, i64)> {
     let history = &report.history;
     let mut counters: BTreeMap<&str, (i64, i64, i64)> = BTreeMap::new();
@@ -145,7 +145,7 @@ fn miscounts(report: &SimReport) -> Vec<(String, i64, i64, i64)> {
         match (history.function(operation), operation.outcome) {
             ("add", Outcome::Ok) => *acknowledged += 1,
             ("add", Outcome::Unknown) => *possible += 1,
-            // The last read of a counter is a final one, after all increments.
+            // A counter's last read is a final read, which follows all increments.
             ("read", Outcome::Ok) => {
                 *value = operation.observed().and_then(|value| value.integer()).unwrap_or(0)
             }
@@ -178,7 +178,7 @@ fn increments_that_are_blindly_asked_again_are_found_to_happen_twice() {
 #[test]
 #[ignore = "a long sweep"]
 fn what_is_sent_again_accuses_no_sound_store() {
-    // An element that is blindly added again is there twice, like an increment.
+    // Sets with blind retries are omitted: like an increment, a retried add can apply twice.
     let sound = [
         (Kind::Register, Retry::Blind),
         (Kind::Register, Retry::Idempotent),
@@ -203,7 +203,8 @@ fn reads_that_every_node_answers_by_itself_are_found() {
 
 #[test]
 fn a_fault_on_the_leader_waits_until_there_is_one() {
-    // All kills of this seed were skipped between two leaders, and the run proved nothing.
+    // With this seed every kill falls between two leaders. Skipping them would make the run
+    // vacuous.
     let settings = Settings { snapshot_every: 200, ..SOUND };
     let storm = ["partition", "kill", "pause", "transfer", "membership"];
     let (system, seed) = (SystemPlan::Raft(settings), 24);

@@ -1,4 +1,5 @@
-//! Transactions of the Raft store: sound in every storm, and not with a bug that tears them.
+//! Simulated bank transactions on the Raft store: valid under faults, and invalid with a planted
+//! bug that breaks atomicity.
 
 use squall_node::bugs::Bug;
 

@@ -1,7 +1,7 @@
-//! From what simulated nodes told to what the trace rules take: values, not text, which costs more
-//! to print and read than to judge.
+//! Converts the trace events of simulated nodes directly to the checker's types, because printing
+//! and parsing them would cost more than checking them.
 //!
-//! Tests hold this to the lines that real nodes write: both ways lead the rules to the same state.
+//! Tests verify that this gives the same checker state as parsing the lines that real nodes write.
 
 mod quorum;
 mod raft;
@@ -10,7 +10,7 @@ use squall_checker::trace::NodeTraces;
 use squall_node::sim::TraceLog;
 use squall_node::trace::TraceEvent;
 
-/// Every node's trace, and what the rules say of Raft nodes.
+/// Converts all nodes' traces for the checker. Raft traces are fed to the Raft rules right away.
 pub(super) fn read(logs: &[TraceLog]) -> NodeTraces {
     let is_raft = |log: &TraceLog| {
         matches!(log.entries().first().map(|entry| &entry.event), Some(TraceEvent::Raft(_)))

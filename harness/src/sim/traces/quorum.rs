@@ -1,4 +1,4 @@
-//! What quorum nodes told, as the rules on quorums take it.
+//! Converts the trace events of simulated quorum nodes to the checker's types.
 
 use squall_checker::trace::event::{
     Done, Function, Heard, Outcome, Reply, Settings, Vector, Version, What,
@@ -8,7 +8,7 @@ use squall_node::sim::TraceEntry;
 use squall_node::trace::{ReplySeen, TraceEvent};
 use squall_node::{vector, version};
 
-/// One event; `None` if it is nothing to the rules.
+/// Converts a trace entry to its timestamps and event. The event is `None` if no rule uses it.
 pub(super) fn heard(entry: &TraceEntry) -> (Told, Option<Heard>) {
     let told = Told {
         incarnation: entry.incarnation,
@@ -103,7 +103,7 @@ fn vector_of(vector: &vector::Vector) -> Vector {
     counts.into_iter().map(|(node, incarnation, count)| ((node, incarnation), count)).collect()
 }
 
-/// The last part of an operation's name, `<node>/<incarnation>/<number>`.
+/// Parses the number in an operation ID of the form `<node>/<incarnation>/<number>`.
 fn number(op: &str) -> Option<u64> {
     op.rsplit('/').next()?.parse().ok()
 }

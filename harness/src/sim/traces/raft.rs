@@ -1,4 +1,4 @@
-//! What Raft nodes told, as the rules on Raft take it.
+//! Converts the trace events of simulated Raft nodes to the checker's types.
 
 use squall_checker::trace::raft::event::{
     Ack, Apply, Basis, By, Command, Config, Message, Outcome, Role, Stage, Start, Told, What,
@@ -8,7 +8,7 @@ use squall_node::members::Text;
 use squall_node::sim::TraceLog;
 use squall_node::trace::{Origin, RaftEvent, TraceEvent};
 
-/// Tells the rules all that Raft nodes told.
+/// Feeds all nodes' trace events to a new instance of the Raft rules.
 pub(super) fn tell(logs: &[TraceLog]) -> RaftRules {
     let mut rules = RaftRules::new(logs.iter().map(|log| log.node().as_ref()));
     for log in logs {
@@ -28,7 +28,7 @@ pub(super) fn tell(logs: &[TraceLog]) -> RaftRules {
     rules
 }
 
-/// What an event is to the rules; `None` if it is nothing to them.
+/// Converts a node's event to the checker's type. Returns `None` if it cannot be interpreted.
 fn what(event: &RaftEvent, incarnation: u64, rules: &mut RaftRules) -> Option<What> {
     Some(match event {
         RaftEvent::RaftStart { .. } => What::Start(Box::new(start(event, incarnation, rules)?)),

@@ -1,22 +1,23 @@
-//! The line with which a client program answers an operation.
+//! Parses a client program's response to an operation.
 
 use serde_json::{Map, Value};
 
-/// What a program said of an operation.
+/// A client program's response to an operation.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Answer {
-    /// It happened, and saw this.
+    /// The operation took effect and returned this value.
     Ok(Value),
-    /// A compare-and-set found this instead, and changed nothing.
+    /// A compare-and-set found this value instead of the expected one and changed nothing.
     Differs(Value),
-    /// It certainly did not happen.
+    /// The operation definitely did not take effect.
     Failed(String),
-    /// It may have happened.
+    /// The operation may or may not have taken effect.
     Unknown(String),
 }
 
 impl Answer {
-    /// With whether the program asks to be kept, although it does not know the outcome.
+    /// Parses a response line. The flag is set if the program asks to be kept running despite an
+    /// unknown outcome.
     pub(super) fn parse(line: &str) -> Result<(Answer, bool), String> {
         let short: String = line.chars().take(80).collect();
         let mut object: Map<String, Value> = serde_json::from_str(line).map_err(|_| {

@@ -1,7 +1,7 @@
-//! Questions to a node that a cluster file asks by commands or URLs: is it ready, does it lead?
+//! Runs a cluster file's commands and its readiness and leader probes, which are commands or URLs.
 //!
-//! A command costs a process, and whoever drives a run asks every few milliseconds. So one asks,
-//! and all who come meanwhile or shortly after share the answer.
+//! A command costs a process, and the harness polls every few milliseconds. Concurrent and closely
+//! spaced probes therefore share one result.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,28 +23,28 @@ use crate::patience::within;
 use crate::sandbox::user;
 use crate::systems::http::{self, HttpError};
 
-/// How old an answer may be.
+/// How long a probe result is reused.
 const FRESH: Duration = Duration::from_millis(150);
 
-/// How long a node may take to say that it is ready. On a busy machine an interpreter takes seconds to
-/// start, and a node whose questions are all cut short would never be seen to be ready.
+/// Timeout for a readiness probe. An interpreter can take seconds to start on a busy machine, and a
+/// node whose probes all time out would never count as ready.
 pub(super) const READY_BOUND: Duration = Duration::from_secs(5);
 
-/// How long a node may take to say whether it leads: an old answer is worth little.
+/// Timeout for a leader probe; short, because the result goes stale quickly.
 pub(super) const LEADER_BOUND: Duration = Duration::from_secs(2);
 
-/// Most that is kept of what a command says.
+/// A failed command's output is truncated to this many characters.
 const SAID_CHARS_MAX: usize = 200;
 
-/// A node's answer: yes, or why not.
+/// The result of a readiness or leader probe.
 pub(super) type Answer = Result<(), No>;
 
-/// Why there is no better answer.
+/// Why a probe or command did not succeed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum No {
-    /// The question was cut short, and what it did is unknown.
+    /// It timed out, so its effect is unknown.
     Late(String),
-    /// It ended, and this is what it said.
+    /// It failed with this message.
     Said(String),
 }
 
@@ -55,18 +55,18 @@ impl fmt::Display for No {
     }
 }
 
-/// The last answer to a question, and when it was asked for.
+/// The latest result of a probe and the time at which that probe started.
 type Last = Arc<tokio::sync::Mutex<Option<(Instant, Answer)>>>;
 
-/// Asks, and remembers for a moment what was answered.
+/// Runs probes against nodes and caches their results briefly.
 #[derive(Default)]
 pub(super) struct Asker {
-    /// By node and question.
+    /// Results by node and probe text.
     last: Mutex<BTreeMap<(String, String), Last>>,
 }
 
 impl Asker {
-    /// Asks `node`, unless somebody did a moment ago.
+    /// Probes `node`, or returns a recent result of the same probe.
     pub(super) async fn ask(
         &self,
         node: &str,
@@ -102,7 +102,7 @@ impl Asker {
     }
 }
 
-/// Whether a URL answers 200.
+/// Succeeds if a GET of `url` returns status 200.
 async fn ask_url(url: &str, bound: Duration) -> Answer {
     let (host, path) = parts_of(url).map_err(No::Said)?;
     match http::get(host, path, bound).await {
@@ -115,7 +115,7 @@ async fn ask_url(url: &str, bound: Duration) -> Answer {
     }
 }
 
-/// The address and the path of `http://10.0.0.1:8080/health`.
+/// Splits a URL such as `http://10.0.0.1:8080/health` into its address and path.
 pub(super) fn parts_of(url: &str) -> Result<(SocketAddr, &str), String> {
     let rest = url.strip_prefix("http://").unwrap_or(url);
     let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -127,10 +127,10 @@ pub(super) fn parts_of(url: &str) -> Result<(SocketAddr, &str), String> {
     Ok((address, if path.is_empty() { "/" } else { path }))
 }
 
-/// Runs a shell line where clients are, as the user `node`, and gives what it prints.
+/// Runs a shell command in the clients' namespace as the user `node`, and returns its stdout.
 ///
 /// # Errors
-/// What it says if it fails, or that it does not end.
+/// If the command fails or times out.
 pub(super) async fn run(
     command: &str,
     variables: &Variables,
@@ -143,28 +143,28 @@ pub(super) async fn run(
     let group = child.id();
     let limit = Patience::with(bound, group);
     let ended = within(&limit, child.wait_with_output()).await;
-    // What it left behind would hold its pipes, and answer nobody.
+    // Kill leftover background processes, which would keep the pipes open.
     user::kill_group(group);
     answer(command, bound, ended)
 }
 
-/// Stands before a shell line. It kills all that the line has started if its input ends without a
-/// word, which happens when Squall dies.
+/// Shell prefix that kills the command's process group if stdin reaches EOF without a line, which
+/// happens when Squall dies.
 const LEASH: &str =
     "exec 3<&0 </dev/null; ( (read -r _ <&3 || kill -KILL 0) >/dev/null 2>&1 & ); exec 3<&-; ";
 
-/// Runs a shell line that changes the cluster. It never goes on after Squall has given it up or has
-/// died. Once it has ended, what it has left in the background stays: that may be a server.
+/// Runs a shell command that changes the cluster. It is killed on a timeout or if Squall dies. Once
+/// it has exited, its background processes are left running, as they may be servers.
 ///
 /// # Errors
-/// Those of [`run`].
+/// The same as for [`run_command`].
 pub(super) async fn act(
     command: &str,
     variables: &Variables,
     places: (&str, &Path),
     bound: Duration,
 ) -> Result<String, No> {
-    // Not a pipe, which a server would keep open.
+    // Capture output in a memfd, because a background server would keep a pipe open.
     let said =
         memfd_create("said", MemfdFlags::CLOEXEC).map_err(|error| cannot_start(error.into()));
     let mut said = File::from(said?);
@@ -175,12 +175,12 @@ pub(super) async fn act(
     let (group, leash) = (child.id(), child.stdin.take());
     let ended = within(&Patience::with(bound, group), child.wait()).await;
     match leash.filter(|_| ended.is_some()) {
-        // Whoever does not hear it is gone.
+        // Release the watchdog. A write error means that it has already exited.
         Some(mut leash) => drop(leash.write_all(b"\n").await),
         None => user::kill_group(group),
     }
     let mut stderr = Vec::new();
-    // Without its words, its status says enough.
+    // If the output cannot be read, the exit status is enough.
     let _ = said.rewind().and_then(|()| said.read_to_end(&mut stderr));
     let output = |status| Output { status, stdout: Vec::new(), stderr };
     answer(command, bound, ended.map(|status| status.map(output)))
@@ -197,13 +197,14 @@ fn cannot_start(error: io::Error) -> No {
     No::Said(format!("cannot start a shell: {error}"))
 }
 
-/// The line that says why a command failed: details and hints often follow the error.
+/// Returns the last line that mentions an error, or else the last line. Details and hints often
+/// follow the error itself.
 fn cause_in(said: &str) -> Option<&str> {
     let names_error = |line: &&str| line.to_ascii_lowercase().contains("error");
     said.lines().rfind(names_error).or_else(|| said.lines().last())
 }
 
-/// What a command has printed, or why it has failed; `ended` is `None` if it took too long.
+/// Returns a command's stdout or the reason it failed. `ended` is `None` after a timeout.
 fn answer(command: &str, bound: Duration, ended: Option<io::Result<Output>>) -> Result<String, No> {
     let late = || {
         format!("the command `{}` did not finish within {} s", first_line(command), bound.as_secs())

@@ -1,8 +1,9 @@
-//! TLS certificates for the nodes and the clients of a run, made by `openssl` and signed by an
-//! authority that lives as long as the run.
+//! Creates TLS certificates for a run's nodes and clients with `openssl`, signed by a per-run
+//! certificate authority.
 //!
-//! Each has a folder with `ca.pem`, `cert.pem` and `key.pem`, which commands find as `$TLS`: that of a
-//! node lies beside its data, that of the clients in the run folder.
+//! Each node, and the clients together, have a directory with `ca.pem`, `cert.pem` and `key.pem`,
+//! which commands find in `$TLS`. A node's is next to its data directory; the clients' is in the
+//! run directory.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,42 +16,42 @@ use litemap::LiteMap;
 use super::Described;
 use crate::systems::{Member, NodeFiles};
 
-/// The program that makes and shows certificates.
+/// The program that creates and inspects certificates.
 pub(super) const PROGRAM: &str = "openssl";
 
-/// How long a valid one lasts, in days. Clock faults move nodes by hours.
+/// Lifetime of a valid certificate. Clock faults shift time only by hours.
 const VALID_DAYS: i32 = 30;
 
-/// The same of one that expired yesterday.
+/// Lifetime of a certificate that expired yesterday.
 const EXPIRED_DAYS: i32 = -1;
 
 const KEY: [&str; 5] = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"];
 
-/// The certificates of one run.
+/// A run's certificate authority and the certificates that it has issued.
 #[derive(Debug)]
 pub(super) struct Certificates {
-    /// Of the clients, and of the authority.
+    /// Directory of the authority's and the clients' files.
     folder: PathBuf,
     port: u16,
-    /// Where each node finds its own.
+    /// Each node's certificate directory.
     of_nodes: Mutex<LiteMap<String, PathBuf>>,
-    /// Numbers of certificates.
+    /// The last serial number issued.
     last: Mutex<u32>,
 }
 
-/// What a TLS handshake with a node shows.
+/// The state of the certificate that a node presents in a TLS handshake.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Shown {
-    /// A certificate that clients accept.
+    /// Clients accept the certificate.
     Valid,
-    /// One that has expired.
+    /// The certificate has expired.
     Expired,
-    /// Neither, and why.
+    /// There is no certificate, or it is invalid for the given reason.
     Nothing(String),
 }
 
 impl Certificates {
-    /// Makes the authority and the clients' certificate in a folder of the run.
+    /// Creates the authority and the clients' certificate in `dir`.
     ///
     /// # Errors
     /// If `openssl` is missing or fails.
@@ -70,12 +71,12 @@ impl Certificates {
         Ok(made)
     }
 
-    /// Where the clients' certificate is.
+    /// Returns the directory of the clients' certificate.
     pub(super) fn of_clients(&self) -> &Path {
         &self.folder
     }
 
-    /// Gives a node its first certificate, in this folder, unless it has one.
+    /// Issues a node's first certificate in `dir`, unless the node already has one.
     fn give_first(&self, node: &Member, folder: &Path) -> Result<()> {
         let mut of_nodes = self.of_nodes.lock().expect("no holder of this lock panics");
         if of_nodes.insert(node.id.clone(), folder.to_owned()).is_some() {
@@ -89,10 +90,10 @@ impl Certificates {
         self.renew(node, false)
     }
 
-    /// Gives a node a new certificate, or one that has expired.
+    /// Issues a new certificate for `node`, either valid or already expired.
     ///
     /// # Errors
-    /// As [`Certificates::begin`], or if the node never ran.
+    /// As for [`CertificateAuthority::create`], or if the node has never been started.
     pub(super) fn renew(&self, node: &Member, has_expired: bool) -> Result<()> {
         let of_nodes = self.of_nodes.lock().expect("no holder of this lock panics").clone();
         let folder = of_nodes
@@ -139,10 +140,10 @@ impl Certificates {
         openssl(folder, &signs)
     }
 
-    /// Makes a handshake with a node, as clients do.
+    /// Performs a TLS handshake with `node` as a client would, and checks its certificate.
     pub(super) fn look(&self, node: &Member) -> Shown {
         let address = format!("{}:{}", node.address, self.port);
-        // PostgreSQL speaks TLS only after it was asked to.
+        // PostgreSQL needs STARTTLS before the handshake.
         for more in [&[][..], &["-starttls", "postgres"]] {
             let asked = Command::new("timeout")
                 .args(["2", PROGRAM, "s_client", "-connect", &address, "-CAfile", "ca.pem"])
@@ -167,7 +168,7 @@ impl Certificates {
 }
 
 impl Described {
-    /// The certificates of this run.
+    /// Returns the run's certificate authority, or why there is none.
     pub(super) fn made_certificates(&self) -> Result<&Certificates> {
         match self.certificates.get() {
             Some(Ok(made)) => Ok(made),
@@ -176,12 +177,13 @@ impl Described {
         }
     }
 
-    /// Sees to it that a node has a certificate when it starts, and says where.
+    /// Ensures that a starting node has a certificate, and returns its directory. `None` without
+    /// TLS.
     pub(super) fn certify_first(&self, member: &Member, files: &NodeFiles) -> Option<PathBuf> {
         if !self.settings.cluster.tls {
             return None;
         }
-        // A node's data are in `nodes/n1/data` of the run folder.
+        // A node's data directory is `nodes/n1/data` in the run directory.
         let of_run = files.data.ancestors().nth(3)?.join("tls");
         self.certificates.get_or_init(|| {
             Certificates::begin(of_run, self.settings.cluster.port)
@@ -189,7 +191,7 @@ impl Described {
         });
         let folder = files.data.with_file_name("tls");
         let given = self.made_certificates().and_then(|made| made.give_first(member, &folder));
-        // The node will say that its certificate is missing.
+        // Only log the error; the node itself will complain about the missing certificate.
         given.unwrap_or_else(|error| {
             tracing::error!("cannot create the node's TLS certificate: {error:#}")
         });

@@ -1,4 +1,5 @@
-//! Nodes that run from a container image: what the cluster file and the image say, put together.
+//! Combines the cluster file's settings and an image's configuration into the command that runs a
+//! containerised node.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
@@ -16,25 +17,25 @@ use crate::sandbox::place::NodeCommand;
 use crate::systems::NodeFiles;
 use crate::systems::program::Program;
 
-/// The shell of an image that has one.
+/// Path of the shell in an image, if it has one.
 const SHELL: &str = "/bin/sh";
 
-/// Where programs are looked for, if the image does not say it.
+/// The `PATH` for images that do not set one.
 const USUAL_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Folders that every container has from its machine.
+/// Directories that the sandbox provides, which therefore cannot hold data.
 const NOT_FOR_DATA: [&str; 4] = ["/proc", "/sys", "/dev", "/run"];
 
-/// What the nodes run from.
+/// The unpacked image that nodes run from, and their start command.
 #[derive(Debug, Clone)]
 pub(super) struct Source {
     unpacked: Unpacked,
-    /// `None`: a shell runs the line of the cluster file.
+    /// The command's arguments, or `None` if the image's shell runs the cluster file's `run` line.
     words: Option<Words>,
 }
 
 impl ClusterFile {
-    /// Checks the fields that are about images.
+    /// Validates the `image` and `data` fields.
     pub(super) fn check_image(&self) -> Result<(), String> {
         let Some(image) = &self.image else {
             return match self.data.is_empty() {
@@ -75,11 +76,11 @@ impl ClusterFile {
 }
 
 impl Settings {
-    /// The image that the nodes run from: the one that the user names, or that of the file. `None` if
-    /// they run from no image.
+    /// Opens the image that the nodes run from: `program` if the user gave one, or else the file's
+    /// `image`. Returns `None` if the file has no `image`.
     ///
     /// # Errors
-    /// A usage error with the cause and what to type.
+    /// A usage error with the cause and a remedy.
     pub(super) fn source(&self, program: Option<&Program>) -> Result<Option<Source>> {
         let Some(named) = &self.cluster.image else { return Ok(None) };
         let unpacked = match program {
@@ -97,7 +98,8 @@ impl Settings {
         Ok(Some(Source { unpacked, words }))
     }
 
-    /// How a node starts; `None`: by the shell of the image. Else the cause, and what to type.
+    /// Determines a node's arguments; `None` means that the image's shell runs the `run` line. The
+    /// error is a cause and a remedy.
     fn words_in(&self, unpacked: &Unpacked) -> Result<Option<Words>, (String, String)> {
         let (run, config) = (&self.cluster.run, &unpacked.image.config);
         let words = if run.trim().is_empty() {
@@ -123,7 +125,7 @@ impl Settings {
             true => vec![config.folder.clone()],
             false => std::env::split_paths(&path_of(unpacked)).collect(),
         };
-        // A variable has another value in each node.
+        // A name with a variable differs per node and cannot be checked here.
         if program.contains('$') || folders.iter().any(|it| unpacked.has(&it.join(&program))) {
             return Ok(Some(words));
         }
@@ -135,7 +137,8 @@ impl Settings {
     }
 }
 
-/// A folder of an image as a whole path without `..`; `None` if it cannot hold data.
+/// Normalises a volume path to an absolute one without `..`. Returns `None` for `/` and reserved
+/// directories.
 fn for_data(folder: &Path) -> Option<PathBuf> {
     let mut whole = PathBuf::from("/");
     for part in folder.components() {
@@ -160,17 +163,17 @@ fn environment(unpacked: &Unpacked) -> BTreeMap<String, String> {
 }
 
 impl Source {
-    /// The folder that must stay reachable.
+    /// Returns the image's cache directory, which must stay reachable in the sandbox.
     pub(super) fn folder(&self) -> PathBuf {
         self.unpacked.folder.clone()
     }
 
-    /// The files of the image.
+    /// Returns the root directory of the unpacked image.
     pub(super) fn files(&self) -> PathBuf {
         self.unpacked.root()
     }
 
-    /// How people know it.
+    /// Returns the image's name and abbreviated ID.
     pub(super) fn name(&self) -> String {
         let id = &self.unpacked.image.id;
         format!("{}, {}", self.unpacked.image.name, &id[..id.len().min(12)])
@@ -178,7 +181,8 @@ impl Source {
 }
 
 impl Described {
-    /// The command of a node that runs from an image. `begun` says that it has run before.
+    /// Returns the command that runs a node from an image. `marker` is a file that exists once the
+    /// node has been initialised.
     pub(super) fn container(
         &self,
         source: &Source,
@@ -188,7 +192,8 @@ impl Described {
         let config = &source.unpacked.image.config;
         let mut shared = BTreeMap::from([("files".to_owned(), self.settings.files.clone())]);
         if let Some(tls) = tls {
-            // The image's user is another one than who made the key. It lasts as long as the run.
+            // Make the key world-readable, as the image's user does not own it. It is valid only
+            // for this run.
             let open = std::fs::Permissions::from_mode(0o644);
             let _ = std::fs::set_permissions(tls.join("key.pem"), open);
             shared.insert("tls".into(), tls);
@@ -211,7 +216,7 @@ impl Described {
         };
         let volumes = config.volumes.iter().chain(&self.settings.cluster.data);
         let mut volumes: Vec<PathBuf> = volumes.filter_map(|volume| for_data(volume)).collect();
-        // One may lie in another, which then comes first.
+        // Sort, so that a parent volume is mounted before those nested in it.
         volumes.sort();
         volumes.dedup();
         let container = Container {

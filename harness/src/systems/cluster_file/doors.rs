@@ -1,8 +1,8 @@
-//! Whether a node is ready: its port for clients, and the question `ready` of a cluster file.
+//! Decides whether a node is ready, from its client port and the cluster file's `ready` probe.
 //!
-//! A node whose port is closed is not ready, with two exceptions. A router opens its port only after
-//! `setup`, and some nodes never serve clients. Nobody can tell them from a node that starts slowly, so
-//! the file has to say by `ready` that the node is up.
+//! A node with a closed port is normally not ready. However, a router opens its port only after
+//! `setup`, and some nodes never serve clients. These look just like a slow start, so they count as
+//! ready only if the `ready` probe says so.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
@@ -16,29 +16,27 @@ use super::asker::READY_BOUND;
 use super::format::Question;
 use crate::systems::{ASK_TIMEOUT, Member, NodeStatus};
 
-/// How long a node that says it is ready has to open its port, before it counts as one that does
-/// without.
+/// How long a ready node may keep its port closed before it counts as not serving clients.
 const OPENS_WITHIN: Duration = Duration::from_secs(4);
 
-/// Between two looks at a port.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// How often a node whose port is closed is asked whether it is ready: a question costs a process, and
-/// most nodes are about to open their port.
+/// Interval between `ready` probes while the port is closed. A probe costs a process, and most
+/// nodes are about to open their port.
 const ASK_EVERY: Duration = Duration::from_secs(2);
 
-/// What is known of a node's port.
+/// The known state of a node's client port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Door {
-    /// It was open once: from then on the node is ready only if it is.
+    /// The port has been open, so the node is ready only while it is.
     Opened,
-    /// It was never open. `ready_since`: how long the node has said that it is ready.
+    /// The port has never been open. The `ready` probe has been succeeding since `ready_since`.
     Closed { asked: Instant, ready_since: Option<Instant> },
-    /// The node does without.
+    /// The node is ready without a client port.
     Without,
 }
 
-/// The ports of all nodes, as far as they are known.
+/// The known client port states of all nodes.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Doors(Arc<Mutex<LiteMap<String, Door>>>);
 
@@ -47,17 +45,18 @@ impl Doors {
         self.0.lock().expect("no holder of this lock panics")
     }
 
-    /// Whether the node is up, and its port has been closed from the beginning.
+    /// Returns whether the node has become ready without ever opening its client port.
     pub(super) fn is_closed(&self, node: &str) -> bool {
         self.lock().get(node) == Some(&Door::Without)
     }
 
-    /// Somebody has reached the node at its port.
+    /// Records a successful connection to the node's port.
     fn opened(&self, node: &str) {
         self.lock().insert(node.to_owned(), Door::Opened);
     }
 
-    /// Whether it is time to ask a node with a closed port if it is ready.
+    /// Returns whether a `ready` probe is due for a node with a closed port, and if so restarts the
+    /// interval.
     fn is_to_be_asked(&self, node: &str, now: Instant) -> bool {
         let first = Door::Closed { asked: now, ready_since: None };
         match self.lock().entry(node.to_owned()).or_insert(first) {
@@ -73,7 +72,8 @@ impl Doors {
         }
     }
 
-    /// Takes what a node with a closed port has said, and whether it counts as ready.
+    /// Records a `ready` probe of a node with a closed port, and returns whether it counts as
+    /// ready.
     fn says(&self, node: &str, is_ready: bool, now: Instant) -> bool {
         match self.lock().get_mut(node) {
             None | Some(Door::Opened) => false,
@@ -94,7 +94,7 @@ impl Doors {
 }
 
 impl Described {
-    /// What a node says of itself.
+    /// Checks a node's client port and `ready` probe.
     pub(super) async fn status_of(&self, member: &Member) -> NodeStatus {
         let (node, ready) = (&*member.id, self.settings.cluster.ready.as_ref());
         let said = match (self.knock(member).await, ready) {
@@ -113,7 +113,7 @@ impl Described {
         }
     }
 
-    /// Connects to a node's port.
+    /// Tries to connect to a node's client port.
     async fn knock(&self, member: &Member) -> Result<(), String> {
         let door = self.door_of(member);
         let port = door.port();
@@ -128,8 +128,8 @@ impl Described {
         }
     }
 
-    /// Waits until any node serves clients. After a `setup`, the others get a moment to open their ports
-    /// too, because clients are sent only to open ones.
+    /// Waits until some node accepts clients. After a `setup`, the other nodes get a grace period
+    /// to open their ports, because clients are sent only to open ones.
     ///
     /// # Errors
     /// If no port opens in time.
@@ -159,7 +159,7 @@ impl Described {
         }
     }
 
-    /// Asks a node a question that is answered by yes or no.
+    /// Runs the probe in `text`, a URL or a command, against `member`.
     pub(super) async fn ask(&self, member: &Member, text: &str) -> Result<(), String> {
         let (question, place) = (Question::of(text), (&*self.path, &*self.settings.files));
         let answer =
@@ -184,7 +184,7 @@ mod tests {
         assert!(!doors.says("n1", true, at(7)) && !doors.says("n1", true, at(10)));
         assert!(!doors.is_closed("n1"));
         assert!(doors.says("n1", true, at(12)) && doors.is_closed("n1"));
-        // It was killed, and is back.
+        // The node is killed and restarts.
         assert!(!doors.says("n1", false, at(13)) && doors.says("n1", true, at(14)));
     }
 

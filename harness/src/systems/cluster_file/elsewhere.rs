@@ -1,31 +1,31 @@
-//! The nodes of a cluster that runs already, as a cluster file lists them.
+//! Parses and resolves the `nodes` list of a cluster file for an existing cluster.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 
 use super::format::ClusterFile;
 use crate::systems::Member;
 
-/// A node of a cluster that Squall has not started.
+/// The address of a node in a cluster that Squall did not start.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Place {
-    /// As the file has it: what clients are told.
+    /// The entry as written in the file, which is also passed to clients.
     pub(super) said: String,
-    /// Its name or its address.
+    /// The host name or IP address.
     pub(super) host: String,
-    /// Where clients reach it.
+    /// The resolved address for clients.
     pub(super) at: SocketAddr,
 }
 
 impl ClusterFile {
-    /// Whether the cluster runs already, and is not Squall's.
+    /// Returns whether the file describes an existing cluster that Squall does not start.
     pub(crate) fn is_elsewhere(&self) -> bool {
         !self.nodes.is_empty()
     }
 
-    /// The hosts and ports that the file lists.
+    /// Parses the `nodes` entries into hosts and ports.
     ///
     /// # Errors
-    /// Names the entry that cannot be read.
+    /// If an entry is invalid; the message names it.
     pub(super) fn hosts(&self) -> Result<Vec<(&str, u16)>, String> {
         let usual = (self.port != 0).then_some(self.port);
         self.nodes
@@ -37,7 +37,7 @@ impl ClusterFile {
                          `db1:5432`"
                     )
                 };
-                // An address of IPv6 has colons of its own, and brackets around them.
+                // An IPv6 address contains colons and is enclosed in brackets.
                 let (host, port) = match said.rsplit_once(':') {
                     Some((host, port)) if !host.contains(':') || host.ends_with(']') => {
                         (host, Some(port.parse().map_err(|_| wrong())?))
@@ -60,10 +60,10 @@ impl ClusterFile {
             .collect()
     }
 
-    /// The nodes, with their addresses looked up.
+    /// Resolves the `nodes` entries to socket addresses, preferring IPv4.
     ///
     /// # Errors
-    /// Names the host that nobody knows.
+    /// If an entry cannot be resolved; the message names it.
     pub(super) fn places(&self) -> Result<Vec<Place>, String> {
         let hosts = self.hosts()?.into_iter().zip(&self.nodes);
         hosts
@@ -82,7 +82,8 @@ impl ClusterFile {
 }
 
 impl Place {
-    /// Member number `number` of the cluster, counted from 1.
+    /// Returns this node as member `number`, counting from 1. An IPv6 node gets the address
+    /// `0.0.0.0`.
     pub(super) fn member(&self, number: usize) -> Member {
         let address = match self.at.ip() {
             IpAddr::V4(address) => address,

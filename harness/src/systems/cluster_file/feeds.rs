@@ -1,4 +1,4 @@
-//! Client programs that show the changes of a store: one program for each opening of a feed.
+//! Runs the client programs that stream a store's changes, one process per subscription.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,30 +10,30 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use super::format::Variables;
 use crate::sandbox::user;
 
-/// What starts such programs.
+/// The command and environment with which feed programs are started.
 pub(crate) struct FeedPrograms {
     pub(super) command: String,
-    /// By node.
+    /// Command variables, by node.
     pub(super) variables: BTreeMap<String, Variables>,
     pub(super) path: String,
     pub(super) files: PathBuf,
-    /// Where they write what they complain about.
+    /// Log file for the programs' error output.
     pub(super) log: PathBuf,
 }
 
-/// A program that was told to show changes. It ends with this.
+/// A running feed program. Dropping it kills its process group.
 pub(crate) struct FeedProgram {
     child: Child,
-    /// Open for as long as the feed is: many programs end with their input.
+    /// Kept open, because many programs exit at EOF on stdin.
     _input: ChildStdin,
     output: Lines<BufReader<ChildStdout>>,
 }
 
 impl FeedPrograms {
-    /// Starts a program and tells it what to show.
+    /// Starts a feed program for `node` and sends it the subscription request `line`.
     ///
     /// # Errors
-    /// Says why it does not run.
+    /// If the program cannot be started or does not accept the request.
     pub(crate) async fn open(&self, node: &str, line: &str) -> Result<FeedProgram, String> {
         let log = std::fs::File::options().create(true).append(true).open(&self.log).ok();
         let variables = self.variables.get(node).ok_or_else(|| format!("unknown node {node}"))?;
@@ -59,7 +59,7 @@ impl FeedPrograms {
 }
 
 impl FeedProgram {
-    /// The next line; `None` once it has ended. May be dropped while it waits.
+    /// Returns the next line, or `None` at EOF. Cancellation-safe.
     pub(crate) async fn next_line(&mut self) -> Option<String> {
         self.output.next_line().await.ok().flatten()
     }

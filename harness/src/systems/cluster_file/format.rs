@@ -1,4 +1,4 @@
-//! A cluster file as a person writes it, and the variables in its commands.
+//! The cluster file's TOML format and validation, and variable substitution in its commands.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,11 +18,11 @@ use crate::codec::{SCHEMA, Written};
 use crate::parse::fault::fault_info;
 use crate::parse::typo::suggested;
 
-/// Version of the lines that client programs read and write. They learn it by their environment, as
-/// each line that they get is an operation.
+/// Version of the client program protocol. It is passed in the environment, because every input
+/// line is an operation.
 const PROTOCOL: &str = "1";
 
-/// The newest format of cluster files. A file may say it as `squall_cluster`.
+/// The current cluster file format version, which a file may declare as `squall_cluster`.
 const FORMAT: u64 = 1;
 
 /// Describes how to start a database and how to send requests to it. All commands are run by a
@@ -133,7 +133,7 @@ pub struct ClusterFile {
     pub known: Vec<KnownBug>,
 }
 
-/// A port that the file does not name.
+/// Returns whether `port` is 0, which stands for an omitted field.
 fn is_missing(port: &u16) -> bool {
     *port == 0
 }
@@ -167,14 +167,14 @@ pub enum Refusal {
 }
 
 impl ClusterFile {
-    /// Reads a cluster file.
+    /// Parses and validates a cluster file.
     ///
     /// # Errors
-    /// One line with the place and the word that is wrong.
+    /// A one-line message with the position and cause of the mistake.
     pub fn from_toml(text: &str) -> Result<ClusterFile, String> {
         let wrong = |error: String| suggested(&error, []);
         let written = Written::toml(text).map_err(wrong)?;
-        // A file of a later format may have fields that this release does not know.
+        // Check the version first: a newer format may have fields that this release does not know.
         let format = written.value().get("squall_cluster");
         if format.is_some_and(|format| format.as_u64() != Some(FORMAT)) {
             return Err(format!(
@@ -188,10 +188,10 @@ impl ClusterFile {
         Ok(file)
     }
 
-    /// Checks what the types cannot.
+    /// Checks constraints that the types cannot express.
     ///
     /// # Errors
-    /// One sentence with the field at fault.
+    /// The message names the invalid field.
     pub fn validate(&self) -> Result<(), String> {
         match (&self.client, &self.http) {
             (None, None) => {
@@ -211,7 +211,7 @@ impl ClusterFile {
         self.define_faults()?;
         self.usual.validate()?;
         self.log.as_ref().map_or(Ok(()), LogTable::validate)?;
-        // They may come after faults of the file's own.
+        // Validate these after the custom faults, to which they may refer.
         self.known.iter().try_for_each(KnownBug::validate)?;
         if self.is_elsewhere() {
             self.check_elsewhere()?;
@@ -268,7 +268,7 @@ impl ClusterFile {
         })
     }
 
-    /// Checks that nothing is said of how the nodes of a cluster are started that runs already.
+    /// Checks that a file for an existing cluster has no fields that concern starting nodes.
     fn check_elsewhere(&self) -> Result<(), String> {
         let started = [
             ("run", !self.run.is_empty()),
@@ -293,16 +293,17 @@ impl ClusterFile {
     }
 }
 
-/// What the variables in the commands of one node stand for.
+/// The variables, such as `$IP`, that are available to one node's commands.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Variables {
     own: BTreeMap<String, String>,
-    /// What commands outside of a sandbox have beside: the environment of whoever started Squall.
+    /// Squall's own environment, inherited only by commands that run outside a sandbox.
     inherited: BTreeMap<String, String>,
 }
 
 impl Variables {
-    /// Those of a node among its peers; `files` is the folder of the cluster file.
+    /// Creates the variables of `member`. `files` is the cluster file's directory, and `peers` the
+    /// template for each entry of `$PEERS`.
     pub(super) fn of(member: &Member, members: &[Member], files: &Path, peers: &str) -> Variables {
         let variables = Variables::of_node(member, members.len(), files);
         let names = members
@@ -324,34 +325,32 @@ impl Variables {
         Variables { own, inherited: BTreeMap::new() }
     }
 
-    /// One that stands for nothing.
+    /// Creates a set with a single, empty variable.
     pub(super) fn only(name: &str) -> Variables {
         Variables::default().with(name, String::new())
     }
 
-    /// The same for commands that run where Squall itself does.
+    /// Adds Squall's own environment, for commands that run outside a sandbox.
     pub(super) fn outside(mut self) -> Variables {
         self.inherited = std::env::vars().collect();
         self
     }
 
-    /// Takes one away.
     pub(super) fn forget(&mut self, name: &str) {
         self.own.remove(name);
     }
 
-    /// The same, and one more.
+    /// Sets a variable.
     pub(super) fn with(mut self, name: &str, value: String) -> Variables {
         self.own.insert(name.into(), value);
         self
     }
 
-    /// Whether there is such a variable.
     pub(super) fn has(&self, name: &str) -> bool {
         self.own.contains_key(name)
     }
 
-    /// The text with `$NAME` and `${NAME}` replaced. What is not a variable stays as it is.
+    /// Substitutes `$NAME` and `${NAME}` in `text`, leaving unknown names unchanged.
     pub(super) fn fill(&self, text: &str) -> String {
         let mut filled = String::with_capacity(text.len());
         let mut rest = text;
@@ -377,7 +376,7 @@ impl Variables {
         filled + rest
     }
 
-    /// As the environment of a command, with the `PATH` in which programs are looked for.
+    /// Returns the full environment for a command, with `path` as its `PATH`.
     pub(super) fn environment(&self, path: &str) -> BTreeMap<String, String> {
         let more = [
             ("PATH", path),
@@ -391,17 +390,17 @@ impl Variables {
     }
 }
 
-/// A command or a URL that answers yes or no.
+/// A readiness or leader probe from a cluster file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Question {
-    /// Yes: status 200.
+    /// Succeeds on HTTP status 200.
     Url(String),
-    /// Yes: exit status 0.
+    /// Succeeds on exit status 0.
     Command(String),
 }
 
 impl Question {
-    /// A text is a URL if it begins like one.
+    /// Treats `text` as a URL if it starts with `http://`, and as a command otherwise.
     pub(super) fn of(text: &str) -> Question {
         if text.trim().starts_with("http://") {
             Question::Url(text.trim().to_owned())
@@ -411,7 +410,8 @@ impl Question {
     }
 }
 
-/// The files that a command names: in the folder of the cluster file, or by its first word.
+/// Returns the files that `command` refers to: arguments that exist in the cluster file's
+/// directory, and its program as located by `find`.
 pub(super) fn programs_of(
     command: &str,
     files: &Path,

@@ -1,9 +1,14 @@
-//! A client of an HTTP store whose requests stand in the cluster file.
+//! A client for HTTP stores, driven by the request templates in the cluster file.
 //!
-//! What an answer means is decided in this order: a refusal that the file lists was not done; 2xx
-//! was, unless its JSON tells of an error; 307 and 308 did nothing, as they ask for the same request
-//! elsewhere (RFC 9110, 15.4); 404 to a read says that nothing is there; other 4xx were refused, but
-//! for those by which a server says that it may still work on it; all else is unknown.
+//! A response is classified by the first rule that applies:
+//!
+//! - listed in `failed`: failed
+//! - 2xx: succeeded, or unknown if the JSON body reports an error
+//! - 404 to a read: the key does not exist
+//! - 307 or 308 with a `Location`: failed, as the request is to be repeated elsewhere (RFC 9110,
+//!   15.4)
+//! - other 4xx: failed, except for statuses after which the server may still process the request
+//! - anything else: unknown
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,13 +28,14 @@ use super::leaders::Leaders;
 use super::told_error;
 use crate::systems::http::{Connection, HttpError, Response};
 
-/// Statuses of 4xx with which a request may still be done: time-out, too early, too many.
+/// 4xx statuses after which a request may still take effect: Request Timeout, Too Early and Too
+/// Many Requests.
 const MAY_BE_DONE: [u16; 3] = [408, 425, 429];
 
-/// The kind of an outcome that is unknown because the answer tells of an error.
+/// Error kind for a 2xx response whose body reports an error, which makes the outcome unknown.
 pub(crate) const TOLD_ERROR: &str = "error-in-answer";
 
-/// A request as it stands in the file.
+/// An HTTP request template from the cluster file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Template {
     method: Method,
@@ -39,10 +45,10 @@ pub(super) struct Template {
 }
 
 impl Template {
-    /// Reads method and path, headers, an empty line, and the body.
+    /// Parses a request line, headers, an empty line and the body.
     ///
     /// # Errors
-    /// One sentence with the line that cannot be read.
+    /// If a line is malformed; the message quotes it.
     pub(super) fn parse(text: &str) -> Result<Template, String> {
         let text = text.trim_start();
         let (head, body) = text.split_once("\n\n").unwrap_or((text.trim_end(), ""));
@@ -83,7 +89,7 @@ impl Template {
     }
 }
 
-/// The requests of a store, and how its answers are read.
+/// A store's request templates and the rules for interpreting its responses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Requests {
     read: Template,
@@ -93,10 +99,10 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    /// Reads the table of a cluster file.
+    /// Parses the cluster file's `[http]` table.
     ///
     /// # Errors
-    /// One sentence with the field at fault.
+    /// If a template is invalid; the message names the field.
     pub(super) fn of(table: &HttpTable) -> Result<Requests, String> {
         let parse = |name: &str, text: &str| {
             Template::parse(text).map_err(|error| format!("`http.{name}`: {error}"))
@@ -109,7 +115,7 @@ impl Requests {
         })
     }
 
-    /// Whether the file lists an answer under `failed`.
+    /// Returns whether the response matches an entry of `http.failed`.
     fn is_refusal(&self, status: u16, text: &str) -> bool {
         self.failed.iter().any(|refusal| match refusal {
             Refusal::Status(listed) => *listed == status,
@@ -117,7 +123,7 @@ impl Requests {
         })
     }
 
-    /// What a complete answer says of an operation.
+    /// Determines an operation's outcome from its response.
     fn conclude(&self, operation: &Operation, response: &Response) -> Outcome {
         let text = String::from_utf8_lossy(&response.body);
         let (status, reads) = (response.status, operation.f.changes_nothing());
@@ -146,7 +152,7 @@ impl Requests {
         }
     }
 
-    /// The value in an answer.
+    /// Extracts the value of a read from the response body.
     fn seen(&self, text: &str, json: Option<&Value>) -> Result<Seen, ErrorNote> {
         let value = match (&self.value, json) {
             (None, None) => return Ok(bare(text.trim())),
@@ -167,7 +173,7 @@ fn bare(text: &str) -> Seen {
     Seen::from_text(Some(text).filter(|text| !text.is_empty()))
 }
 
-/// A value of JSON as a read's result: a number, or its digits as a text.
+/// Converts a JSON value to a read result. A string of digits counts as a number.
 pub(super) fn seen_in(value: &Value) -> Seen {
     match value {
         Value::Null => Seen::Nothing,
@@ -179,21 +185,22 @@ pub(super) fn seen_in(value: &Value) -> Seen {
     }
 }
 
-/// One client of one node. It never retries, and never asks another node.
+/// An HTTP client bound to one node. It never retries or switches to another node.
 pub(super) struct HttpClient {
     pub(super) node: String,
     pub(super) address: SocketAddr,
     pub(super) requests: Arc<Requests>,
     pub(super) variables: Variables,
     pub(super) leaders: Leaders,
-    /// Whether the file tells who leads.
+    /// Whether the cluster file has a `leader` probe.
     pub(super) has_leader: bool,
     pub(super) doors: Doors,
     pub(super) connection: Option<Connection>,
 }
 
 impl HttpClient {
-    /// Why there is no connection. A node that serves no clients has refused.
+    /// Describes a failed connection. It counts as a refusal if the node is known not to serve
+    /// clients.
     fn unreachable(&self, error: &std::io::Error) -> ErrorNote {
         let is_closed = self.doors.is_closed(&self.node);
         if is_closed {
@@ -202,8 +209,8 @@ impl HttpClient {
         ErrorNote::new(if is_closed { REFUSED } else { "unreachable" }, error.to_string())
     }
 
-    /// A failure is the refusal of a replica where somebody else leads. Else the node has to answer
-    /// again some day.
+    /// Marks a failure as a non-leader's refusal if the node redirected or the store has leaders.
+    /// For any other failure, the node is expected to serve again eventually.
     fn placed(&self, outcome: Outcome, response: &Response) -> Outcome {
         let Outcome::Failed(note) = outcome else { return outcome };
         let leader = self.leaders.redirected(&self.node, response.location.as_deref());
@@ -281,8 +288,8 @@ impl StoreClient for HttpClient {
     }
 }
 
-/// A read that is unknown changed nothing, so it may count as failed. After a refusal the client may
-/// try whoever leads.
+/// Adds the current leader to a refusal as a redirect hint, and turns an unknown read into a
+/// failure, which is safe because reads change nothing.
 pub(super) fn settled(request: &Request, outcome: Outcome, leaders: &Leaders) -> Outcome {
     match outcome {
         Outcome::Failed(note) if note.kind == REFUSED => {
@@ -369,7 +376,7 @@ mod tests {
         for status in [307, 308] {
             assert!(matches!(to(status, Some("http://n1:80/k")), Outcome::Failed(_)), "{status}");
         }
-        // A page about what was done.
+        // These may point to the result of a request that took effect.
         for status in [201, 301, 302, 303] {
             assert!(!matches!(to(status, Some("/k")), Outcome::Failed(_)), "{status}");
         }

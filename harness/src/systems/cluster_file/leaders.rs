@@ -1,5 +1,5 @@
-//! Who leads, as the `leader` question of a cluster file says: asked all the time by one task a node,
-//! since a command costs a process and everybody wants to know.
+//! Tracks the leader with the cluster file's `leader` probe. One task per node polls continuously
+//! and shares the result, because each probe may cost a process.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -15,39 +15,39 @@ use super::format::Question;
 use crate::systems::Member;
 use crate::tasks;
 
-/// Shortest pause between two questions to a node.
+/// Minimum delay between two probes of a node.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Longest pause: a fault that aims at the leader must not wait much longer for a new one.
+/// Maximum delay between probes, so that a fault that targets the leader soon learns of a new one.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// How many times as long as a question takes nobody asks again: so little may questions cost.
+/// The delay is this multiple of a probe's duration, which limits the probes' CPU use.
 const PAUSE_FACTOR: u32 = 5;
 
-/// How old an answer may be that still counts: a pause, and a long question.
+/// Maximum age of a usable result; covers one delay and a slow probe.
 const FRESH: Duration = Duration::from_secs(4);
 
-/// How long all nodes together may take to answer for the first time.
+/// Timeout for the first probe result from any node.
 const FIRST_BOUND: Duration = Duration::from_secs(20);
 
-/// The last answer of each node.
+/// The latest leader probe result of each node.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Leaders {
     known: Arc<Mutex<LiteMap<String, (Instant, bool)>>>,
-    /// Whether any question was answered within its time.
+    /// Whether any probe has finished within its timeout.
     is_answered: Arc<AtomicBool>,
-    /// To find a node by its address.
+    /// The members, for resolving redirect addresses to nodes.
     members: Arc<OnceLock<Vec<Member>>>,
 }
 
 impl Leaders {
-    /// Whether a node leads; `None` if it did not say so lately.
+    /// Returns whether `node` is the leader, or `None` if there is no recent result.
     pub(super) fn leads(&self, node: &str) -> Option<bool> {
         let known = self.known.lock().expect("no holder of this lock panics");
         known.get(node).filter(|(at, _)| at.elapsed() < FRESH).map(|(_, leads)| *leads)
     }
 
-    /// The node that said last that it leads.
+    /// Returns the node that most recently claimed leadership, ignoring stale results.
     pub(super) fn newest(&self) -> Option<String> {
         let known = self.known.lock().expect("no holder of this lock panics");
         let leading = known.iter().filter(|(_, (at, leads))| *leads && at.elapsed() < FRESH);
@@ -59,12 +59,13 @@ impl Leaders {
         known.insert(node.to_owned(), (Instant::now(), leads));
     }
 
-    /// The node does not serve clients.
+    /// Records that `node` is not the leader.
     pub(super) fn follows(&self, node: &str) {
         self.take(node, false);
     }
 
-    /// To which other node a client was sent by the header `Location`.
+    /// Returns the other node that a `Location` header points to, and if there is one records
+    /// `node` as a follower.
     pub(super) fn redirected(&self, node: &str, location: Option<&str>) -> Option<String> {
         let (_, rest) = location?.split_once("://")?;
         let host = rest.split(['/', ':', '?']).next()?;
@@ -76,7 +77,7 @@ impl Leaders {
         Some(named.id.clone())
     }
 
-    /// Asks a node for ever.
+    /// Probes `node` forever and records the results.
     pub(super) async fn watch<F: Future<Output = Answer>>(self, node: String, ask: impl Fn() -> F) {
         loop {
             let began = Instant::now();
@@ -92,9 +93,9 @@ impl Leaders {
 }
 
 impl Described {
-    /// Asks each node from now on whether it leads.
+    /// Spawns a task per member that polls the `leader` probe, if the file has one.
     pub(super) fn watch_leaders(&self, members: &[Member]) {
-        // Who begins a second time has the same members.
+        // A second call has the same members, so ignore the error.
         let _ = self.leaders.members.set(members.to_vec());
         let Some(leader) = &self.settings.cluster.leader else { return };
         for member in members {
@@ -113,10 +114,10 @@ impl Described {
         }
     }
 
-    /// Waits until any node has said whether it leads.
+    /// Waits until the `leader` probe has finished on some node.
     ///
     /// # Errors
-    /// If the question always takes longer than it may: nobody would ever be seen to lead.
+    /// If the probe always times out, in which case no leader would ever be detected.
     pub(super) async fn hear_of_leaders(&self) -> Result<()> {
         let limit = Patience::of_all(FIRST_BOUND);
         while self.settings.cluster.leader.is_some()

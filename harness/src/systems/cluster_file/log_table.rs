@@ -1,5 +1,5 @@
-//! What a store says about itself: `[log]` of a cluster file names the lines that no node may log, and
-//! those with which a node says that it leads.
+//! The cluster file's `[log]` table: patterns for lines that must never appear in a node's log, and
+//! for the line that announces a new leader.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -8,11 +8,11 @@ use regex::bytes::{Regex, RegexBuilder};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
-/// The names that an expression for leaders may use.
+/// Names of the capture groups that a leader pattern may use.
 const TERM: &str = "term";
 const GROUP: &str = "group";
 
-/// Words with which nodes tell of a trial election, which makes no leader.
+/// Matches lines about a pre-vote, which does not elect a leader.
 const TRIALS: &str = r"(?i)pre-?\s?(vote|candidate|election|campaign)";
 
 /// Patterns to search for in the nodes' logs.
@@ -34,7 +34,7 @@ pub struct LogTable {
 }
 
 impl LogTable {
-    /// Checks what the types cannot.
+    /// Checks that `leader_decides` is set only together with `leader`.
     pub(super) fn validate(&self) -> Result<(), String> {
         if self.leader_decides && self.leader.is_none() {
             return Err(
@@ -46,10 +46,10 @@ impl LogTable {
         Ok(())
     }
 
-    /// What looks for it.
+    /// Compiles the patterns.
     ///
     /// # Errors
-    /// If an expression is not one, which reading the file has excluded.
+    /// If a pattern is invalid, which parsing the file has already ruled out.
     pub(crate) fn open(&self) -> Result<LogRules, String> {
         let never = self.never.iter().map(|Expression(text)| Ok((text.clone(), compile(text)?)));
         let leader = self.leader.as_ref().map(|LeaderExpression(text)| compile(text));
@@ -62,7 +62,7 @@ impl LogTable {
     }
 }
 
-/// A regular expression.
+/// A validated regular expression for log lines. It must not match the empty string.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Expression(String);
@@ -85,7 +85,7 @@ impl From<Expression> for String {
     }
 }
 
-/// A regular expression with `(?<term>…)`, and perhaps `(?<group>…)`.
+/// A regular expression that captures `(?<term>…)` and optionally `(?<group>…)`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct LeaderExpression(String);
@@ -138,35 +138,36 @@ impl JsonSchema for LeaderExpression {
     }
 }
 
-/// Logs may hold any bytes. Errors quote it as no other word, so that nobody looks for a similar one.
+/// Compiles a byte regex, as logs need not be UTF-8. Errors put the pattern in double quotes rather
+/// than backticks, so that it gets no spelling suggestion.
 fn compile(text: &str) -> Result<Regex, String> {
     RegexBuilder::new(text).unicode(false).build().map_err(|error| {
-        // Its last line says what is wrong; those before draw the expression.
+        // The last line states the error; the lines before it only point at the position.
         let said = error.to_string();
         let what = said.lines().last().unwrap_or_default().trim();
         format!("\"{text}\": {}", what.strip_prefix("error: ").unwrap_or(what))
     })
 }
 
-/// What is looked for, ready to be asked of each line.
+/// The compiled patterns of a `[log]` table.
 #[derive(Debug)]
 pub(crate) struct LogRules {
     never: Vec<(String, Regex)>,
     leader: Option<Regex>,
     trials: Regex,
-    /// Whether two leaders of one term are a violation.
+    /// Whether two leaders in one term count as a violation.
     pub(crate) leader_decides: bool,
 }
 
 impl LogRules {
-    /// The first expression that this line must never match, and does.
+    /// Returns the first `never` pattern that matches `line`.
     pub(crate) fn forbids(&self, line: &[u8]) -> Option<&str> {
         let broken = self.never.iter().find(|(_, expression)| expression.is_match(line));
         broken.map(|(text, _)| text.as_str())
     }
 
-    /// The group and the term that this line says its node leads. A term that is not a number says
-    /// nothing.
+    /// Returns the group and term if `line` announces a leader. Ignores pre-votes and non-numeric
+    /// terms.
     pub(crate) fn leads(&self, line: &[u8]) -> Option<(Option<String>, u64)> {
         let found = self.leader.as_ref()?.captures(line)?;
         let text = |name: &str| Some(String::from_utf8_lossy(found.name(name)?.as_bytes()));

@@ -1,9 +1,9 @@
-//! Members that come and go, by the three commands of a cluster file: `members` lists them at a
-//! leader, one a line, by name or address; `join` makes a node one; `leave` takes it out.
+//! Membership changes through three commands of a cluster file: `members` runs at the leader and
+//! lists the members, one per line, by name or address; `join` adds a node; `leave` removes one.
 //!
-//! Such a node is announced before it runs, and begins with an empty folder each time: most stores
-//! never take an old identity back. What a command refuses may be a matter of time, so it is asked
-//! for again.
+//! A new node is added before it starts, and always starts with an empty directory, because most
+//! stores never accept an old identity again. A refusal may be temporary, so the command is
+//! retried.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -16,13 +16,13 @@ use super::Described;
 use super::asker::{self, No};
 use crate::systems::{Asked, Member, Standing};
 
-/// How long one change may take to be decided.
+/// Timeout of one `join` or `leave` command.
 const CHANGE_BOUND: Duration = Duration::from_secs(5);
 
-/// How long the members may take to be listed.
+/// Timeout of the `members` command.
 const LIST_BOUND: Duration = Duration::from_secs(2);
 
-/// Nodes that were announced and have not served yet.
+/// Names and addresses of the nodes that were added but do not serve requests yet.
 #[derive(Default)]
 pub(super) struct Newcomers(Mutex<BTreeSet<String>>);
 
@@ -37,12 +37,12 @@ impl Newcomers {
 }
 
 impl Described {
-    /// Where a node stands, as far as it leads and lists the members.
+    /// Returns whether `member` leads and, if so, its member list; `None` without `members`.
     pub(super) async fn standing_of(&self, member: &Member) -> Result<Option<Standing>> {
         let Some(command) = &self.settings.cluster.members else { return Ok(None) };
         let leads = self.leads(member).await;
         if !leads {
-            // Only who leads is asked for the others.
+            // Only the leader is asked for the member list.
             return Ok(Some(Standing {
                 leads,
                 term: 0,
@@ -59,8 +59,8 @@ impl Described {
         Ok(Some(Standing { leads, term: 0, voters, learners, changing: false }))
     }
 
-    /// Runs `join` for each that comes and `leave` for each that goes; ends with the first that is
-    /// not done.
+    /// Runs `join` for each node in `add`, then `leave` for each in `remove`. Stops at the first
+    /// command that does not succeed.
     pub(super) async fn change(&self, leader: &Member, add: &[Member], remove: &[Member]) -> Asked {
         for node in add {
             let asked = self.tell(leader, node, self.settings.cluster.join.as_deref()).await;
@@ -81,7 +81,7 @@ impl Described {
         Asked::Done
     }
 
-    /// A newcomer that serves is a member like others.
+    /// Counts a joining node as a full member once it serves requests.
     pub(super) async fn accept(&self, node: &Member) -> Asked {
         let status = crate::systems::System::status(self, node).await;
         match status {
@@ -121,7 +121,7 @@ impl Described {
     }
 }
 
-/// The member that a line names: by address if there is one, else by a name such as `n2`.
+/// Extracts a member from a line of output: its IPv4 address, or else a name such as `n2`.
 fn member_in(line: &str) -> Option<String> {
     let words = || line.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '.');
     let address = words().find(|word| word.parse::<Ipv4Addr>().is_ok());

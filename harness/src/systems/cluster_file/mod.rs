@@ -1,8 +1,8 @@
-//! Any database, as a cluster file describes it: how its nodes are started, and how clients ask.
+//! Adapter for any database described by a cluster file, which says how to start nodes and how
+//! clients send requests.
 //!
-//! Main decision: commands are shell lines in a file, and a client is any program that reads and
-//! writes lines. The decision not taken was an interface in Rust for each database: nobody writes
-//! one to find out whether a tool is worth it.
+//! Commands are shell lines, and a client is any program that reads and writes lines. This keeps
+//! the cost of trying Squall low: users need not write a Rust adapter first.
 
 mod answer;
 mod asker;
@@ -68,29 +68,29 @@ use crate::sandbox::place::NodeCommand;
 use crate::sandbox::user::{Task, is_scratch};
 use crate::systems::maelstrom;
 
-/// How long nodes may take to become ready: some databases copy their data first.
+/// Timeout for nodes to become ready; some databases copy their data first.
 pub(crate) const START_BOUND_MS: u64 = 60_000;
 
-/// How long a member may take to come or to go: some stores refuse for seconds after their members
-/// were apart, and send a newcomer all their data.
+/// Timeout for adding or removing a member. Some stores refuse changes for seconds after a
+/// partition, and send a new member all their data.
 const JOIN_BOUND: Duration = Duration::from_secs(12);
 
-/// How long the trials of all workloads but the first may take, side by side.
+/// Timeout for the concurrent smoke tests of all workloads but the first.
 const TRIALS_BOUND: Duration = Duration::from_secs(2);
 
-/// How long `setup` may take, and then the first port to open, in a store that is not slow.
+/// Timeout for `setup`, and again for the first client port to open; longer for a slow store.
 const SETUP_BOUND: Duration = Duration::from_secs(30);
 
-/// A cluster of such a database.
+/// The [`System`] implementation for a cluster file.
 pub(super) struct Described {
     settings: Settings,
-    /// The nodes of a cluster that runs already.
+    /// Node addresses of an existing cluster; empty if Squall starts the nodes.
     places: Vec<Place>,
-    /// What `$PROGRAM` stands for.
+    /// The value of `$PROGRAM`.
     program: Option<PathBuf>,
-    /// The image that the nodes run from, if they run from one.
+    /// The container image that the nodes run from, if any.
     source: Option<container::Source>,
-    /// In which programs are looked for.
+    /// The `PATH` for all commands.
     path: String,
     version: Option<String>,
     requests: Option<Arc<Requests>>,
@@ -98,13 +98,13 @@ pub(super) struct Described {
     leaders: Leaders,
     doors: Doors,
     newcomers: Newcomers,
-    /// Once the first node is started, if there are any.
+    /// TLS certificates, created when the first node starts if TLS is enabled.
     certificates: OnceLock<Result<Certificates, String>>,
-    /// The client programs, once the members are known.
+    /// The client programs, set once the members are known.
     programs: OnceLock<Arc<Programs>>,
-    /// Where those write what they complain about.
+    /// Log file for the client programs' error output.
     client_log: OnceLock<PathBuf>,
-    /// Which transactions clients do, if any.
+    /// The kind of transactions that clients run, if any.
     transactions: OnceLock<Option<TransactionKind>>,
 }
 
@@ -129,20 +129,20 @@ impl Described {
             .outside()
     }
 
-    /// Where a node of a cluster is that runs already: `n2` is the second of the file.
+    /// Returns the address of a node in an existing cluster; `n2` is the file's second entry.
     fn place_of(&self, node: &str) -> Option<&Place> {
         let number: usize = node.strip_prefix('n')?.parse().ok()?;
         self.places.get(number.checked_sub(1)?)
     }
 
-    /// Where clients reach a node.
+    /// Returns the address at which clients reach `member`.
     fn door_of(&self, member: &Member) -> SocketAddr {
         let usual = || SocketAddr::from((member.address, self.settings.cluster.port));
         self.place_of(&member.id).map_or_else(usual, |place| place.at)
     }
 
-    /// What the keys of this run begin with, where the cluster is not Squall's own. The log of the
-    /// clients lies in the folder of the run, whose name begins with the time.
+    /// Returns the run's key prefix if the cluster is an existing one. It contains the timestamp
+    /// from the name of the run directory, which is found through the client log's path.
     fn prefix(&self) -> Option<String> {
         if self.places.is_empty() {
             return None;
@@ -152,7 +152,7 @@ impl Described {
         Some(format!("squall-{time}-"))
     }
 
-    /// The variables of a question to one node, which knows no others.
+    /// Returns the variables for a command that concerns only `member`, without its peers.
     fn of_node(&self, member: &Member) -> Variables {
         let nodes = self.settings.nodes.to_string();
         let variables = self.variables(member, std::slice::from_ref(member)).with("N", nodes);
@@ -169,8 +169,8 @@ impl Described {
         Arc::clone(self.programs.get_or_init(new))
     }
 
-    /// Client programs that are tried by a transaction of this kind, or by an operation. `None` if the
-    /// clients are requests.
+    /// Creates client programs that are smoke-tested with a transaction of `kind`, or else with an
+    /// operation. Returns `None` if the clients use `[http]`.
     fn new_programs(
         &self,
         member: &Member,
@@ -193,8 +193,8 @@ impl System for Described {
         }
     }
 
-    /// The folder of the cluster file, the program, and the folders of `PATH`: what hides them is
-    /// scratch space.
+    /// Returns the cluster file's directory, the program, the `PATH` directories and the image,
+    /// which a scratch tmpfs could otherwise hide.
     fn binaries(&self) -> Vec<PathBuf> {
         let folders = std::env::split_paths(&self.path)
             .filter(|folder| folder.is_dir() && !is_scratch(folder));
@@ -205,7 +205,7 @@ impl System for Described {
 
     fn command(&self, member: &Member, peers: Peers<'_>, files: &NodeFiles) -> NodeCommand {
         let init = self.settings.cluster.init.clone();
-        // Who enters a cluster that serves begins with nothing each time.
+        // A node that joins a running cluster starts with an empty data directory each time.
         let (members, state, first) = match peers.entry {
             Some(Entry { life, members }) => {
                 let beside = files.data.with_extension(format!("begun-{life}"));
@@ -241,7 +241,8 @@ impl System for Described {
     fn is_leader<'a>(&'a self, member: &'a Member) -> Ask<'a, Result<Option<bool>>> {
         Box::pin(async move {
             let Some(leader) = &self.settings.cluster.leader else {
-                // A redirect tells who does not, and so does a port that was never open.
+                // A node is known not to be the leader if it redirects or its client port never
+                // opened.
                 let serves_nobody = self.doors.is_closed(&member.id);
                 let leads = self.leaders.leads(&member.id).filter(|leads| !leads);
                 return Ok(if serves_nobody { Some(false) } else { leads });
@@ -317,13 +318,13 @@ impl System for Described {
             let Some(first) = members.first().filter(|_| self.requests.is_none()) else {
                 return Ok(());
             };
-            // One may have been lost in the trial.
+            // Start one extra client program, as the smoke test may have killed one.
             let stocked = self.programs(first).stock(members, work.clients as usize + 1).await;
             stocked.map_err(|error| anyhow!("the client program failed: {error}"))
         })
     }
 
-    /// Runs `setup`, and tries what clients are going to ask.
+    /// Runs `setup` and smoke-tests the workload's operations.
     fn begin<'a>(&'a self, members: &'a [Member], work: &'a ClientWork) -> Ask<'a, Result<()>> {
         Box::pin(async move {
             let Some(first) = members.first() else { return Ok(()) };
@@ -336,7 +337,7 @@ impl System for Described {
             }
             self.watch_leaders(members);
             self.wait_for_a_door(members, bound).await?;
-            // Nobody has asked for a client yet.
+            // Cannot fail: no client has been created yet.
             let _ = self.client_log.set(work.log.clone());
             let _ = self.transactions.set(work.transactions);
             let trial = trial::of(self, members, work);
@@ -344,7 +345,8 @@ impl System for Described {
                 trial.await?;
                 return self.hear_of_leaders().await;
             }
-            // Interpreters take their time to start, and the trial waits for the nodes.
+            // Start the client programs during the smoke test: interpreters are slow to start, and
+            // the test has to wait for the nodes anyway.
             let programs = self.programs(first);
             let stock = programs.stock(members, work.clients as usize);
             let (tried, stocked) = tokio::join!(trial, stock);
@@ -356,7 +358,7 @@ impl System for Described {
 }
 
 impl Described {
-    /// A client that names keys as they are.
+    /// Creates a client that does not prefix its keys.
     fn client_of(&self, member: &Member, name: &str) -> Box<dyn StoreClient> {
         if let Some(requests) = &self.requests {
             return Box::new(HttpClient {

@@ -1,5 +1,5 @@
-//! Faults of the user's own: `[fault.NAME]` of a cluster file names the commands that begin one, end
-//! it, and look whether all is well.
+//! User-defined faults. A `[fault.NAME]` table in a cluster file gives the commands that start the
+//! fault, heal it, and check the cluster's health.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -14,19 +14,18 @@ use super::asker;
 use super::format::{ClusterFile, Variables};
 use crate::systems::Member;
 
-/// How long a command that begins or ends a fault may take.
+/// Timeout of a fault's `start` or `end` command.
 const COMMAND_BOUND: Duration = Duration::from_secs(60);
 
-/// How long `check` may take, and how long a fault may take to show, or to be over, once its command
-/// has ended.
+/// Timeout of one run of a fault's `check` command.
 const CHECK_BOUND: Duration = Duration::from_secs(10);
 const SHOWS_WITHIN: Duration = Duration::from_secs(10);
 const OVER_WITHIN: Duration = Duration::from_secs(60);
 
-/// Between two looks.
+/// Delay between two runs of the `check` command.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Variables that stand for one node: commands without any hit the cluster as a whole.
+/// Per-node variables. A fault whose commands use none of them targets the whole cluster.
 const OF_A_NODE: [&str; 5] = ["NODE", "ID", "IP", "HOST", "PORT"];
 
 /// A custom fault that is injected by running commands.
@@ -51,7 +50,7 @@ impl OwnFault {
         std::iter::once(&self.start).chain(&self.end).chain(&self.check)
     }
 
-    /// Whether the commands run for one node.
+    /// Returns whether the fault targets single nodes, i.e. a command uses a per-node variable.
     fn is_of_nodes(&self) -> bool {
         let names_node = |line: &String| {
             OF_A_NODE.iter().any(|name| {
@@ -64,7 +63,7 @@ impl OwnFault {
 }
 
 impl ClusterFile {
-    /// Checks the faults that the file defines, and makes them known by their names.
+    /// Validates the file's custom faults and registers them under their names.
     pub(super) fn define_faults(&self) -> Result<(), String> {
         for (name, fault) in &self.fault {
             let is_odd = |letter: char| !letter.is_ascii_alphanumeric() && letter != '-';
@@ -89,34 +88,35 @@ impl ClusterFile {
         Ok(())
     }
 
-    /// What is known of them.
+    /// Returns the registered descriptions of the file's custom faults.
     pub(super) fn own_kinds(&self) -> Vec<&'static FaultInfo> {
         self.fault.keys().filter_map(|name| command::defined(name)).collect()
     }
 }
 
-/// What runs the commands of such faults.
+/// Runs the commands that start and heal a cluster file's custom faults.
 pub(crate) struct OwnFaults {
     pub(super) faults: BTreeMap<String, OwnFault>,
-    /// The variables of each node, and those of none.
+    /// Command variables by node name. The empty name holds those of cluster-wide faults.
     pub(super) variables: BTreeMap<String, Variables>,
     pub(super) path: String,
     pub(super) files: PathBuf,
-    /// How much longer than usual a slow store may take for each step.
+    /// Time added to the command and heal timeouts for a slow store.
     pub(super) allowance: Duration,
 }
 
-/// What is asked of a fault.
+/// Whether a custom fault is being started or healed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// To begin.
+    /// Run the `start` command.
     Begin,
-    /// To end.
+    /// Run the `end` command.
     End,
 }
 
 impl OwnFaults {
-    /// Lets a fault of a node, or of none, begin or end, and says what came of it.
+    /// Starts or heals fault `name` on `node` (empty for the whole cluster) and returns the
+    /// evidence.
     pub(crate) async fn tell(&self, (name, node): (&str, &str), step: Step) -> Proof {
         let began = Instant::now();
         let said = self.done(name, node, step).await;
@@ -170,7 +170,7 @@ impl OwnFaults {
         }
     }
 
-    /// The variables of a fault that hits no node by itself.
+    /// Returns the variables for a cluster-wide fault: the first member's, minus the per-node ones.
     pub(super) fn of_none(
         members: &[Member],
         variables: impl Fn(&Member) -> Variables,

@@ -1,15 +1,15 @@
-//! Clients of a cluster that belongs to somebody: every key that they name begins with a prefix of
-//! the run. The history has the keys without it.
+//! Key prefixing for an existing cluster that Squall does not own. Every key sent to the store gets
+//! a per-run prefix; the history records the keys without it.
 
 use std::time::Duration;
 
 use squall_workloads::{BoxFuture, Ended, ErrorNote, Request, Stamp, StoreClient};
 
-/// A client whose keys get a prefix on their way to the store.
+/// A client wrapper that prefixes every key before sending a request.
 pub(super) struct Prefixed {
     client: Box<dyn StoreClient>,
     prefix: String,
-    /// What was prepared last.
+    /// The most recently prepared request, with its keys prefixed.
     request: Option<Request>,
 }
 

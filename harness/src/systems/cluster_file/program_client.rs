@@ -1,9 +1,10 @@
-//! A client that is a program: it reads operations as lines of JSON and writes an outcome for each.
+//! A client implemented by an external program, which reads operations as JSON lines and writes one
+//! response line for each.
 //!
-//! One process is one client. It is killed after every unknown outcome, so that a late reply is
-//! never taken for the next one's, and nothing that it keeps in mind outlives the doubt. The kill
-//! ends the client, not its request: that stays open in the history. A process that answers with
-//! `keep` has no reply on the way, and goes on with its sessions.
+//! Each process is one client. It is killed after an unknown outcome, so that a late response is
+//! never matched to the next request and no uncertain client state survives. Killing the process
+//! does not cancel its request, which stays indeterminate in the history. A process that responds
+//! with `keep` has no response in flight, so it continues with its sessions.
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -32,47 +33,46 @@ use crate::sandbox::user;
 use crate::systems::Member;
 use crate::tasks;
 
-/// A key that nobody writes: reading it connects a process before it counts.
+/// A key that is never written. A new process reads it to connect before the test starts.
 const UNWRITTEN: &str = "squall-unwritten";
 
-/// What is said of a program that was still silent when its time was over.
+/// Error message for an operation that the client program did not answer by its deadline.
 pub(crate) const CUT_SHORT: &str = "the client program did not answer in time";
 
-/// What is said of a program that does not start in time, which may be the machine's fault.
+/// Error message for a client program that starts too slowly, possibly because of machine load.
 pub(super) const SILENT: &str = "timed out waiting for the response to the first request";
 
-/// How much later than the operation's time limit an answer may come.
+/// Extra time allowed for a response after the operation's deadline.
 const LATE: Duration = Duration::from_millis(100);
 
-/// How long a new process may take until it has answered its first question: an interpreter starts,
-/// on a busy machine.
+/// Time for a new process to answer its first request; enough to start an interpreter under load.
 const START_BOUND: Duration = Duration::from_secs(6);
 
-/// How long the first question may take, as the process is told.
+/// The `timeout` value sent to a new process in its first request.
 const QUESTION_BOUND: Duration = Duration::from_secs(1);
 
-/// How long a process whose input was closed may take to write what it kept.
+/// Time for a process to flush buffered output after its standard input is closed.
 const BUFFER_BOUND: Duration = Duration::from_secs(1);
 
-/// More would only wait for each other.
+/// Limit on processes starting at once; more would only slow each other down.
 const STARTS_AT_ONCE: usize = 4;
 
-/// What the programs of one run have in common.
+/// The client processes of one run, and the settings needed to start more.
 pub(super) struct Programs {
     command: String,
     variables: Variables,
     path: String,
     files: PathBuf,
-    /// Where they write what they complain about.
+    /// File that collects the processes' standard error.
     log: Option<PathBuf>,
     leaders: Leaders,
-    /// What the nodes are called in the lines, if not by the names that the run has for them.
+    /// Node names to send in requests instead of `n1`, `n2`, …; empty to keep those.
     told: Vec<String>,
-    /// The transaction by which a process is tried, where clients do no single operations.
+    /// First request for a new process in transactional workloads; `None` for a plain read.
     first: Option<Transaction>,
-    /// Started before the load, for clients that have none yet.
+    /// Processes started before the workload, not yet assigned to a client.
     spare: Mutex<Vec<Process>>,
-    /// Processes whose last operation is decided, by the client that used them.
+    /// Processes with no request in flight, keyed by the client that last used them.
     idle: Mutex<LiteMap<String, Box<Process>>>,
 }
 
@@ -98,7 +98,7 @@ impl Programs {
         }
     }
 
-    /// The same for clients that do these transactions: they may know nothing else.
+    /// Makes the first request a transaction of this kind, as the program may support nothing else.
     pub(super) fn asked_first(self, kind: Option<TransactionKind>) -> Programs {
         let key = || UNWRITTEN.into();
         let first = match kind {
@@ -112,19 +112,19 @@ impl Programs {
         Programs { first, ..self }
     }
 
-    /// The same with other names for the nodes, in their order.
+    /// Sets the node names to send in requests, in node order.
     pub(super) fn telling(self, told: Vec<String>) -> Programs {
         Programs { told, ..self }
     }
 
-    /// What a node is called in the lines.
+    /// Returns the name under which the client program knows `node`.
     fn told<'a>(&'a self, node: &'a str) -> &'a str {
         let place = node.strip_prefix('n').and_then(|number| number.parse::<usize>().ok());
         let told = place.and_then(|number| self.told.get(number.checked_sub(1)?));
         told.map_or(node, String::as_str)
     }
 
-    /// Starts a process for each of so many clients, a few at a time.
+    /// Starts `n` spare processes, a few at a time.
     pub(super) async fn stock(self: &Arc<Self>, nodes: &[Member], n: usize) -> Result<(), String> {
         let mut starts = JoinSet::new();
         for node in nodes.iter().cycle().take(n) {
@@ -148,7 +148,7 @@ impl Programs {
         Ok(())
     }
 
-    /// Starts a process, and waits until it has answered a question about a key that nobody writes.
+    /// Starts a process and waits for its response to a read of a key that is never written.
     async fn start(&self, node: &str) -> Started {
         let mut process = self.spawn()?;
         let node = self.told(node);
@@ -166,12 +166,12 @@ impl Programs {
             Some(Ok(Answer::Ok(value))) if self.first.is_none() && !is_nothing(&value) => {
                 Err(format!("the client program returned {value} for a key that was never written"))
             }
-            // A node that is cut off refuses; its client is not to blame.
+            // Accept errors too: a partitioned node may refuse the read, which is no client bug.
             Some(Ok(_)) => Ok(process),
         }
     }
 
-    /// The last line that any of them wrote to its log.
+    /// Returns the last non-empty line of the shared stderr log, cut to 200 characters.
     fn last_complaint(&self) -> Option<String> {
         let text = std::fs::read_to_string(self.log.as_ref()?).ok()?;
         let last = text.lines().rfind(|line| !line.trim().is_empty())?.trim();
@@ -201,7 +201,7 @@ impl Programs {
     }
 }
 
-/// A set may be empty, too.
+/// Returns whether `value` is what an unwritten key reads as: null or an empty set.
 fn is_nothing(value: &Value) -> bool {
     value.is_null() || *value == json!([])
 }
@@ -210,18 +210,18 @@ fn lock<T>(what: &Mutex<T>) -> MutexGuard<'_, T> {
     what.lock().expect("no holder of this lock panics")
 }
 
-/// A process that has answered its first question, or why there is none.
+/// A newly started client process, or the reason why starting it failed.
 type Started = Result<Box<Process>, String>;
 
 /// A running client program.
 struct Process {
     child: Child,
-    /// Closed once nothing more is asked.
+    /// The process's standard input; `None` once it is closed.
     input: Option<ChildStdin>,
     output: Lines<BufReader<ChildStdout>>,
-    /// Lines that it has answered.
+    /// Number of responses read so far.
     answered: u64,
-    /// Whether its answer to the last line asked to keep it.
+    /// Whether the last response set `keep`, so that the process survives an unknown outcome.
     stays: bool,
 }
 
@@ -232,10 +232,10 @@ impl Drop for Process {
 }
 
 impl Process {
-    /// Sends one line and reads one.
+    /// Sends one request line and reads one response line.
     async fn ask(&mut self, line: &str) -> Result<Answer, String> {
         self.stays = false;
-        // What stands there already would be taken for the answer to this line.
+        // Output that is already waiting would be mistaken for this request's response.
         let early = tokio::time::timeout(Duration::ZERO, self.output.next_line()).await;
         if let Ok(Ok(Some(early))) = early {
             let early: String = early.chars().take(80).collect();
@@ -256,8 +256,8 @@ impl Process {
         Ok(answer)
     }
 
-    /// Closes the input of a process that does not answer: one that answers then keeps its answers
-    /// in a buffer. One that has not even read the line is merely late.
+    /// Explains why the process has not responded. If it responds once its input is closed, it
+    /// buffers its output; if it has not even read the request, it is just slow.
     async fn why_silent(mut self) -> String {
         let unread = self.input.as_ref().and_then(|input| rustix::io::ioctl_fionread(input).ok());
         if unread.is_some_and(|bytes| bytes > 0) {
@@ -280,16 +280,16 @@ impl Process {
     }
 }
 
-/// Who works for a client.
+/// The state of the process behind a client.
 enum Worker {
-    /// It has answered all that it was asked.
+    /// The process has started and can take a request.
     Ready(Box<Process>),
-    /// It is on the way, however often the client loses its patience meanwhile.
+    /// The process is starting in a background task, which survives client timeouts.
     Starting(JoinHandle<Started>),
     Missing,
 }
 
-/// One client, with the process that works for it.
+/// A store client that forwards its requests to a client process.
 pub(super) struct ProgramClient {
     programs: Arc<Programs>,
     name: String,
@@ -306,16 +306,16 @@ impl ProgramClient {
         ProgramClient { programs, name: name.into(), node: node.into(), worker }
     }
 
-    /// Lets a new process start.
+    /// Drops the current process and starts a new one in the background.
     pub(super) fn replace(&mut self) {
         let (programs, node) = (Arc::clone(&self.programs), self.node.clone());
         self.worker = Worker::Starting(tasks::spawn(async move { programs.start(&node).await }));
     }
 
-    /// Asks one line of a process that is ready.
+    /// Sends one request line to the client process and returns its response.
     ///
     /// # Errors
-    /// The note of an outcome that nobody knows.
+    /// If the outcome is unknown, because the process timed out or broke the protocol.
     pub(super) async fn ask(
         &mut self,
         question: &str,
@@ -331,15 +331,15 @@ impl ProgramClient {
         }
     }
 
-    /// Gives up a process that may still answer.
+    /// Replaces the process, which may still send a late response, unless it asked to be kept.
     pub(super) fn forget(&mut self) {
-        // What is on the way has been asked nothing yet that could come late.
+        // A process that is still starting has no operation in flight.
         if matches!(&self.worker, Worker::Ready(process) if !process.stays) {
             self.replace();
         }
     }
 
-    /// A process that can be asked.
+    /// Waits until a process is running, starting one if necessary.
     pub(super) async fn ready(&mut self) -> Result<(), String> {
         if let Worker::Ready(process) = &mut self.worker
             && process.is_running()
@@ -366,7 +366,7 @@ impl Drop for ProgramClient {
     }
 }
 
-/// An operation as a program reads it.
+/// Encodes an operation as the JSON line that a client program reads.
 fn line(operation: &Operation, node: &str, deadline: Duration) -> String {
     let is_delete = operation.f == Function::Write && operation.argument == Argument::None;
     let mut line = json!({
@@ -384,7 +384,7 @@ fn line(operation: &Operation, node: &str, deadline: Duration) -> String {
     line.to_string()
 }
 
-/// The kind of object that an operation is about.
+/// Returns the request's `type` field: the kind of object that `f` operates on.
 fn type_of(f: Function) -> &'static str {
     match f {
         Function::Read | Function::Write | Function::Cas => "register",
@@ -470,7 +470,7 @@ mod tests {
                 said = format!("{outcome:?}");
                 client.abandon();
             }
-            // Its first line is the question of its start.
+            // The count includes the request that is sent when the process starts.
             assert!(said.contains(&format!("\"{expected}\"")), "{keep}: {said}");
         }
     }

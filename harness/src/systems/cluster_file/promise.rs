@@ -1,5 +1,5 @@
-//! What a store promises: that single objects are linearizable, an isolation level for its
-//! transactions, or how often its queues give out an element.
+//! The guarantees that a cluster file claims for its store (`promises`): linearizability of single
+//! objects, an isolation level for transactions, or delivery semantics for queues and feeds.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,20 +12,20 @@ use squall_workloads::{TRANSACTION_WORKLOADS, TransactionKind, WORKLOADS};
 
 use crate::parse::duration::parse_time_ms;
 
-/// Isolation levels, as the judge of transactions names them.
+/// Isolation levels, under the names that the transaction checker uses.
 const LEVELS: [&str; 9] = ["ser", "si", "rr", "rc", "pl-2", "causal", "prefix", "ra", "pl-1"];
 
-/// What feeds may leave out of their promise.
+/// Ways in which a feed may be weaker than exactly-once delivery.
 const FEEDS: [&str; 3] = ["at-least-once", "coalesced", "per-key"];
 
-/// The name of feeds in a table, and the word for those that leave nothing out.
+/// The key for feeds in the `promises` table.
 const FEED: &str = "feed";
 const EXACTLY_ONCE: &str = "exactly-once";
 
-/// The one before which nothing stands: causal consistency without the order of each client.
+/// Causal consistency without session order; the only level that takes no prefix.
 const TRANSITIVE: &str = "transitive";
 
-/// What the objects of a workload may promise, and the model that asks for it.
+/// Queue and set guarantees, as (guarantee, workload, model that checks it).
 const OBJECTS: [(&str, &str, ModelChoice); 4] = [
     ("exactly-once", "queue", ModelChoice::UnorderedQueue),
     ("at-least-once", "queue", ModelChoice::TotalQueue),
@@ -33,10 +33,10 @@ const OBJECTS: [(&str, &str, ModelChoice); 4] = [
     ("durable", "set", ModelChoice::TolerantSet),
 ];
 
-/// What may stand before a level: its order keeps to each client's own, or to the clock.
+/// Prefixes that add session order or real-time order to an isolation level.
 const STRICTER: [&str; 2] = ["session-", "strong-"];
 
-/// What a store promises its clients.
+/// The consistency guarantee that a cluster file claims for its store.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(try_from = "Said", into = "Said")]
 #[non_exhaustive]
@@ -46,13 +46,13 @@ pub enum Promise {
     Linearizable,
     /// Single objects are linearizable, and transactions are isolated at this level.
     Isolated(String),
-    /// Queues give out their elements like this, or sets keep theirs.
+    /// A delivery guarantee for queues or feeds, or a durability guarantee for sets.
     Objects(String),
-    /// Each kind of work, by the name of its workload, has a word of its own.
+    /// A separate guarantee for each workload, keyed by workload name.
     Each(BTreeMap<String, String>),
 }
 
-/// A promise as it stands in a file.
+/// The serialised form of `promises`: a single string or a table.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(untagged)]
 enum Said {
@@ -102,7 +102,7 @@ impl From<Promise> for Said {
     }
 }
 
-/// Feeds leave nothing out of their promise, or one or more things.
+/// Checks that a feed guarantee is `exactly-once` or a space-separated list of relaxations.
 fn check_feeds(words: &str) -> Result<(), String> {
     if words == EXACTLY_ONCE || words.split(' ').all(|word| FEEDS.contains(&word)) {
         return Ok(());
@@ -114,24 +114,25 @@ fn check_feeds(words: &str) -> Result<(), String> {
     ))
 }
 
-/// The names of all workloads, registers first.
+/// Returns the names of all workloads, registers first.
 fn workloads() -> impl Iterator<Item = &'static str> {
     WORKLOADS.iter().chain(TRANSACTION_WORKLOADS).map(|info| info.name)
 }
 
-/// The words that a workload may have; `None` if there is none of this name.
+/// Returns the guarantees that are valid for `workload`; `None` if the workload is unknown.
 fn words_of(workload: &str) -> Option<Vec<&'static str>> {
     workloads().find(|name| *name == workload)?;
     let of_objects = OBJECTS.iter().filter(|(_, of, _)| *of == workload).map(|(word, ..)| *word);
     let has_levels = TransactionKind::named(workload).is_some_and(|kind| !kind.is_alone());
     let usual = if has_levels { &LEVELS[..] } else { &[LINEARIZABLE][..] };
-    // What queues promise is said by words of their own.
+    // Queues accept only their own delivery guarantees.
     let usual = usual.iter().copied().filter(|_| workload != "queue");
     Some(usual.chain(of_objects).chain([NOTHING]).collect())
 }
 
 impl Promise {
-    /// The word that stands in a cluster file.
+    /// Returns the guarantee as written in a cluster file. For a table, this is its first isolation
+    /// level, or else `linearizable`.
     pub fn name(&self) -> &str {
         match self {
             Promise::Linearizable => LINEARIZABLE,
@@ -140,7 +141,7 @@ impl Promise {
         }
     }
 
-    /// The word for a workload; `None` if a table does not have it.
+    /// Returns the guarantee for `workload`; `None` if the table has no entry for it.
     fn word_of(&self, workload: &str) -> Option<&str> {
         match self {
             Promise::Each(each) => each.get(workload).map(String::as_str),
@@ -148,18 +149,18 @@ impl Promise {
         }
     }
 
-    /// Whether the store promises anything of a workload.
+    /// Returns whether the store claims any guarantee for `workload`.
     pub(super) fn is_made_of(&self, workload: &str) -> bool {
         self.word_of(workload).is_some_and(|word| word != NOTHING)
     }
 
-    /// The workloads that a table names.
+    /// Returns the workloads that the table lists; `None` if the guarantee is a single string.
     pub(super) fn workloads(&self) -> Option<Vec<&str>> {
         let Promise::Each(each) = self else { return None };
         Some(workloads().filter(|name| each.contains_key(*name)).collect())
     }
 
-    /// The isolation level that a workload promises, if the file names one.
+    /// Returns the isolation level claimed for `workload`, if the file names one.
     pub(super) fn isolation_of(&self, workload: &str) -> Option<&str> {
         match self {
             Promise::Each(_) => self.word_of(workload).filter(|word| *word != NOTHING),
@@ -167,8 +168,8 @@ impl Promise {
         }
     }
 
-    /// The model that the objects of a workload are judged by, where its name does not say it. Each
-    /// element of a queue comes out once, unless the file says more or less.
+    /// Returns the model that checks the workload's objects; `None` if the workload implies it.
+    /// Queues default to exactly-once delivery in any order.
     pub(super) fn model_of(&self, workload: &str) -> Option<ModelChoice> {
         let said = self.word_of(workload);
         let named = OBJECTS.iter().find(|(word, of, _)| Some(*word) == said && *of == workload);
@@ -176,7 +177,7 @@ impl Promise {
         named.map(|(.., model)| *model).or(usual)
     }
 
-    /// What feeds do not promise, if the file says it.
+    /// Returns the ways in which feeds may deviate from exactly-once delivery, if any.
     pub(crate) fn of_feeds(&self) -> Option<&str> {
         match self {
             Promise::Each(_) => self.word_of(FEED).filter(|word| *word != EXACTLY_ONCE),
@@ -184,12 +185,12 @@ impl Promise {
         }
     }
 
-    /// Whether a table names feeds.
+    /// Returns whether the `promises` table has a `feed` entry.
     pub(crate) fn has_feeds(&self) -> bool {
         matches!(self, Promise::Each(each) if each.contains_key(FEED))
     }
 
-    /// The isolation level of transactions, if the file names one.
+    /// Returns the isolation level of transactions, if the file names one.
     pub fn isolation(&self) -> Option<&str> {
         match self {
             Promise::Linearizable | Promise::Objects(_) => None,
@@ -206,7 +207,7 @@ impl Promise {
 
 const LINEARIZABLE: &str = "linearizable";
 
-/// Of a workload that runs, and breaks no promise.
+/// The guarantee of a workload that runs but whose anomalies are not violations.
 const NOTHING: &str = "nothing";
 
 impl TryFrom<String> for Promise {
@@ -262,13 +263,13 @@ impl JsonSchema for Promise {
     }
 }
 
-/// After how long a lock runs out.
+/// The time after which a lock expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Lease(u64);
 
 impl Lease {
-    /// In milliseconds.
+    /// Returns the lease duration in milliseconds.
     pub fn as_ms(self) -> u64 {
         self.0
     }

@@ -1,4 +1,4 @@
-//! A database that a cluster file describes, as it stands in a plan.
+//! The plan's settings for a database that a cluster file describes.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -32,15 +32,14 @@ use crate::systems::program::{Program, sha256};
 use crate::systems::rhythm::Rhythm;
 use crate::systems::{Member, System, SystemSettings, find_program};
 
-/// The name, without its ending, of the cluster file that is used where nothing is named.
+/// File stem of the default cluster file, `squall.toml`.
 const USUAL_STEM: &str = "squall";
 
-/// How far apart faults are at the least, in milliseconds, where nothing is known of the store: some
-/// find a new leader only after seconds.
+/// Minimum time between faults if the file gives no recovery times. Some stores take seconds to
+/// elect a leader.
 const SETTLES_IN_MS: u64 = 3_000;
 
-/// Operations per second that a cluster is asked which belongs to somebody, where its file does not say
-/// how many it may be.
+/// Default limit, in operations per second, for an existing cluster that Squall does not own.
 const RATE_USUAL: u32 = 100;
 
 /// The settings of a database that is described by a cluster file.
@@ -61,10 +60,10 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Reads the text of a cluster file at `path`.
+    /// Parses `text`, the contents of the cluster file at `path`.
     ///
     /// # Errors
-    /// One line with the place and the word that is wrong.
+    /// A one-line message with the location and the invalid value.
     pub fn read(path: &Path, text: &str, nodes: u32) -> Result<Settings, String> {
         let cluster = ClusterFile::from_toml(text)?;
         if let Some(http) = &cluster.http {
@@ -79,7 +78,7 @@ impl Settings {
         } else {
             nodes
         };
-        // What runs in an image is not a program of this machine.
+        // A command that runs inside an image is not a program on this machine.
         let run = Some(&cluster.run).filter(|_| cluster.image.is_none());
         let lines = [run, cluster.client.as_ref(), cluster.init.as_ref()];
         let programs = lines.into_iter().flatten().flat_map(|line| programs_of(line, &files, find));
@@ -91,12 +90,12 @@ impl Settings {
         Ok(settings)
     }
 
-    /// The name of the system that a cluster file describes, whatever the file says.
+    /// Returns the system name for the cluster file at `path`, without reading the file.
     pub(crate) fn name_at(path: &Path) -> String {
         std::path::absolute(path).map_or_else(|_| String::new(), |path| name_of(&path))
     }
 
-    /// The cluster file that was read for a plan, if it is still at its place.
+    /// Returns the path of the plan's cluster file, if the file still exists.
     pub(crate) fn file(&self) -> Option<PathBuf> {
         let names = [self.name.as_str(), USUAL_STEM].map(|stem| format!("{stem}.toml"));
         let mut files = names.into_iter().map(|name| self.files.join(name));
@@ -104,17 +103,17 @@ impl Settings {
     }
 }
 
-/// What a system is called whose cluster file stands at this absolute path.
+/// Derives a system's name from the absolute path of its cluster file.
 fn name_of(path: &Path) -> String {
     let stem = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
-    // `squall.toml` says as much as its folder does.
+    // The default file name identifies nothing, so use the directory's name.
     match path.parent().and_then(Path::file_name) {
         Some(folder) if stem == USUAL_STEM => folder.to_string_lossy().into_owned(),
         _ => stem,
     }
 }
 
-/// A text that lives as long as the program. There are as many as there are cluster files.
+/// Interns `text` as a static string. This leaks one string per distinct cluster file name.
 fn kept(text: &str) -> &'static str {
     static KEPT: OnceLock<Mutex<BTreeSet<&'static str>>> = OnceLock::new();
     let mut kept = KEPT.get_or_init(Mutex::default).lock().expect("no holder of this lock panics");
@@ -231,7 +230,7 @@ impl SystemSettings for Settings {
             .collect()
     }
 
-    /// A database expects a file system with a journal.
+    /// Databases expect a journalling file system.
     fn disk_rules(&self) -> Rules {
         Rules::Ext4Ordered
     }
@@ -245,8 +244,8 @@ impl SystemSettings for Settings {
         if self.cluster.leader.is_some() { Bind::Follow } else { Bind::Node }
     }
 
-    /// Over HTTP a node may redirect clients to another one, whoever leads. One that says by `ready`
-    /// that it is up may serve no clients.
+    /// Over HTTP, a node may redirect clients to another node whether or not there is a leader. A
+    /// node that passes its `ready` command may still serve no clients.
     fn replicas_may_refuse(&self) -> bool {
         let ClusterFile { leader, http, ready, .. } = &self.cluster;
         leader.is_some() || http.is_some() || ready.is_some()
@@ -298,12 +297,12 @@ impl SystemSettings for Settings {
 }
 
 impl Settings {
-    /// The limit of a step for this store: `base`, and more if the file says that the store is slow.
+    /// Returns `base` plus the extra time allowed if the file declares the store to be slow.
     pub(crate) fn limit(&self, base: Duration) -> Duration {
         base + Duration::from_millis(self.rhythm().map_or(0, Rhythm::allowance_ms))
     }
 
-    /// What runs the commands of the faults that the file defines, for these members.
+    /// Builds the runner for the file's custom faults on these members.
     ///
     /// # Errors
     /// As [`SystemSettings::open`].
@@ -322,7 +321,7 @@ impl Settings {
         Ok(OwnFaults { faults, variables, path: described.path, files, allowance })
     }
 
-    /// What shows the changes of the store, by the client program.
+    /// Builds the change feeds, which run the client program.
     ///
     /// # Errors
     /// As [`SystemSettings::open`].
@@ -344,10 +343,10 @@ impl Settings {
         })
     }
 
-    /// The members of a cluster that runs already.
+    /// Returns the members of an external cluster, which is already running.
     ///
     /// # Errors
-    /// Names the host that nobody knows.
+    /// If a host name cannot be resolved.
     pub(crate) fn members_elsewhere(&self) -> Result<Vec<Member>> {
         let places = self.cluster.places().map_err(|why| anyhow!(why))?;
         Ok((1..).zip(&places).map(|(number, place)| place.member(number)).collect())
@@ -385,10 +384,10 @@ impl Settings {
             }
             None => self.own_program().map_err(|why| anyhow!(why))?,
         };
-        // What stands beside it belongs to the same version, such as a tool that asks for the leader.
+        // Prefer tools next to the program, such as a leader query: they have the same version.
         let folder = program.as_deref().and_then(Path::parent);
         let path = folder.map_or(path.clone(), |folder| format!("{}:{path}", folder.display()));
-        // Nodes may be run by `squall maelstrom`, which need not be installed.
+        // Nodes may run through `squall maelstrom`, and Squall itself may not be in `PATH`.
         let own = std::env::current_exe().ok().and_then(|own| Some(own.parent()?.to_owned()));
         let path = own.map_or(path.clone(), |own| format!("{path}:{}", own.display()));
         let requests = self.cluster.http.as_ref().map(Requests::of).transpose();

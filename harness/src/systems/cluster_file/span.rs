@@ -1,4 +1,4 @@
-//! A length of time in a cluster file: `6s`.
+//! A duration in a cluster file, such as `6s`.
 
 use std::borrow::Cow;
 
@@ -7,16 +7,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::parse::duration::{format_time_ms, parse_time_ms};
 
-/// Longer than this no store may take: a run with it would not end.
+/// Longest duration accepted; with a longer one, a run would practically never finish.
 const MS_MAX: u64 = 600_000;
 
-/// A length of time.
+/// A duration of at most ten minutes, written like `6s` or `1500ms`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Span(u64);
 
 impl Span {
-    /// In milliseconds.
+    /// Returns the duration in milliseconds.
     pub fn as_ms(self) -> u64 {
         self.0
     }

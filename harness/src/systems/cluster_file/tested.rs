@@ -1,8 +1,8 @@
-//! The program under test, as the lines of a cluster file start it.
+//! Makes sure that a cluster file's commands start the program under test.
 //!
-//! What a user names must be what runs. So a line starts it by `$PROGRAM`, or begins with the bare
-//! name of its file, which then stands for exactly this file. `PATH` decides nothing, as another
-//! program of that name may stand there.
+//! The program that the user names must be the one that runs. A command therefore either uses
+//! `$PROGRAM` or begins with the program's bare file name, which is replaced by `$PROGRAM`. `PATH`
+//! is not trusted, because it may hold another program of the same name.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -12,10 +12,10 @@ use super::{ClusterFile, Settings};
 use crate::image::Unpacked;
 use crate::release;
 
-/// The variable that names it.
+/// Name of the variable that holds the path of the program under test.
 pub(super) const PROGRAM: &str = "PROGRAM";
 
-/// Where a line begins with a program: after `exec` and variables of its environment.
+/// Returns the byte range of a shell line's command name, skipping `exec` and `NAME=value`.
 fn first_word(line: &str) -> std::ops::Range<usize> {
     let is_setting = |word: &str| {
         word.split_once('=').is_some_and(|(name, value)| {
@@ -36,13 +36,13 @@ fn first_word(line: &str) -> std::ops::Range<usize> {
     }
 }
 
-/// The words of a line that could be programs.
+/// Returns the words of a shell line that could be program names.
 fn bare_words(line: &str) -> impl Iterator<Item = &str> {
     let ends = |letter: char| letter.is_whitespace() || "'\"();&|<>`$=".contains(letter);
     line.split(ends).filter(|word| !word.is_empty() && !word.starts_with('-'))
 }
 
-/// Whether a line names the variable; with `${PROGRAM:-other}` it has a program of its own.
+/// Returns whether a shell line uses `$PROGRAM`, in any form such as `${PROGRAM:-other}`.
 fn names_variable(line: &str) -> bool {
     line.match_indices('$').any(|(at, _)| {
         let after = &line[at + 1..];
@@ -52,7 +52,7 @@ fn names_variable(line: &str) -> bool {
     })
 }
 
-/// The line, started with this very file where it begins with the file's bare name.
+/// Replaces the line's command name by `"$PROGRAM"` if it is the bare file name of `program`.
 fn with_program(line: &str, program: &Path) -> String {
     let place = first_word(line);
     if program.file_name().is_some_and(|name| name == &line[place.clone()]) {
@@ -63,10 +63,10 @@ fn with_program(line: &str, program: &Path) -> String {
 }
 
 impl Settings {
-    /// Whether a program that the user names would be the one that the nodes run.
+    /// Checks that the nodes would really run `program`.
     ///
     /// # Errors
-    /// One sentence with the line to write.
+    /// A message that says how to change the cluster file.
     pub(crate) fn starts(&self, program: &Path) -> Result<(), String> {
         let is_image = Unpacked::at(program).is_some();
         match &self.cluster.image {
@@ -91,7 +91,7 @@ impl Settings {
         if names_variable(&with_program(run, program)) {
             return Ok(());
         }
-        // The programs of a release are looked for before all others.
+        // A downloaded release's programs take precedence over all others.
         let name = program.file_name().and_then(OsStr::to_str);
         if release::holds(program) && bare_words(run).any(|word| Some(word) == name) {
             return Ok(());
@@ -99,7 +99,7 @@ impl Settings {
         let shown = program.display();
         let place = first_word(run);
         let rest = match run[place.end..].trim_start().split_once(char::is_whitespace) {
-            // An interpreter is followed by what it runs.
+            // An interpreter followed by a script: replace the script, not the interpreter.
             Some((script, rest)) if script.contains('.') && !script.starts_with('-') => {
                 format!("{} $PROGRAM {rest}", &run[place])
             }
@@ -113,7 +113,7 @@ impl Settings {
         ))
     }
 
-    /// Names by which the nodes' program may be known in a release, the likeliest first.
+    /// Returns file names that the node program may have in a release, most likely first.
     pub(super) fn programs_of_nodes(&self) -> Vec<String> {
         let ClusterFile { program, run, version, .. } = &self.cluster;
         let own = program.as_deref().and_then(|path| Path::new(path).file_name()?.to_str());
@@ -122,10 +122,10 @@ impl Settings {
         own.into_iter().chain(words.filter(|word| !word.contains('/'))).map(str::to_owned).collect()
     }
 
-    /// The program that `$PROGRAM` stands for where the user names none.
+    /// Returns the default for `$PROGRAM`: the cluster file's `program`, if it has one.
     ///
     /// # Errors
-    /// If the file does not say which it is, or it is missing.
+    /// If `run` needs a program but the file names none, or the program is not found.
     pub(super) fn own_program(&self) -> Result<Option<PathBuf>, String> {
         let Some(named) = &self.cluster.program else {
             let line = &self.cluster.run;
@@ -149,7 +149,7 @@ impl Settings {
 }
 
 impl ClusterFile {
-    /// The file with lines that start this very program.
+    /// Rewrites each command that starts with the bare name of `program` to use `$PROGRAM`.
     pub(super) fn of_program(mut self, program: &Path) -> ClusterFile {
         let ClusterFile {
             run,
@@ -171,7 +171,7 @@ impl ClusterFile {
         self
     }
 
-    /// Checks that the program which the file names is the one that its nodes run.
+    /// Checks that the `run` command starts the file's `program`.
     pub(super) fn check_program(&self) -> Result<(), String> {
         match &self.program {
             Some(program) if !names_variable(&with_program(&self.run, Path::new(program))) => {

@@ -1,22 +1,22 @@
-//! An error in the JSON of an answer whose status says that all is well, as stores tell it that speak
-//! SQL over HTTP: `{"results": [{"error": "database is locked"}]}`.
+//! Finds an error in the JSON body of a response whose HTTP status is a success. Stores that speak
+//! SQL over HTTP report errors this way: `{"results": [{"error": "database is locked"}]}`.
 
 use serde_json::Value;
 
-/// Under which names stores tell of errors.
+/// JSON field names under which stores report errors.
 const NAMES: [&str; 2] = ["error", "errors"];
 
-/// Under which names an error has its words.
+/// JSON field names under which an error object holds its message.
 const WORDS: [&str; 4] = ["message", "msg", "reason", "description"];
 
-/// The first error in an answer. What stands at `value`, a JSON pointer, is data and tells of none.
+/// Returns the first error in `response`, skipping the user data at JSON pointer `value_pointer`.
 pub(super) fn find<'a>(answer: &'a Value, value: Option<&str>) -> Option<&'a Value> {
     let unescaped = |step: &str| step.replace("~1", "/").replace("~0", "~");
     let steps = value.map(|pointer| pointer.split('/').skip(1).map(unescaped).collect::<Vec<_>>());
     find_beside(answer, steps.as_deref())
 }
 
-/// `steps` lead from here to the value, if it is within.
+/// Searches `json` recursively, skipping the value at `skip_path` if that lies inside `json`.
 fn find_beside<'a>(here: &'a Value, steps: Option<&[String]>) -> Option<&'a Value> {
     if steps.is_some_and(<[String]>::is_empty) {
         return None;
@@ -39,7 +39,7 @@ fn find_beside<'a>(here: &'a Value, steps: Option<&[String]>) -> Option<&'a Valu
     }
 }
 
-/// Many stores name the field in every answer, and leave it empty if all went well.
+/// Returns whether an error field is set. Many stores always send it, empty on success.
 fn says_something(error: &Value) -> bool {
     match error {
         Value::Null => false,
@@ -51,7 +51,7 @@ fn says_something(error: &Value) -> bool {
     }
 }
 
-/// The words of an error, as they stand in the answer.
+/// Returns the message of an error value, or its JSON text if it has no message.
 pub(super) fn words(error: &Value) -> String {
     let found = match error {
         Value::String(text) => Some(text.clone()),

@@ -1,4 +1,5 @@
-//! Transactions of a client program: one line asks for all of it, and one line answers.
+//! Encodes transactions for a client program and decodes its responses. A whole transaction is one
+//! request line and one response line.
 
 use std::time::Duration;
 
@@ -10,13 +11,13 @@ use super::answer::Answer;
 use super::http_client::seen_in;
 use crate::seed::generator;
 
-/// How long some transactions wait between their steps, so that short ones commit while they run.
+/// Pause between the micro-operations of a long transaction, so that short ones commit meanwhile.
 const WAIT: Duration = Duration::from_millis(10);
 
-/// One in this many transactions waits.
+/// One in this many transactions is a long one, which pauses between micro-operations.
 const LONG_AMONG: u32 = 4;
 
-/// A transaction, or an operation on a queue or a lock, as a program reads it.
+/// Encodes a transaction, or a queue or lock operation, as a request line for a client program.
 pub(super) fn question(transaction: &Transaction, node: &str, deadline: Duration) -> String {
     match transaction.micros() {
         [micro] if *transaction.purpose() == Purpose::Alone => line_of_one(micro, node, deadline),
@@ -47,8 +48,8 @@ fn line(transaction: &Transaction, node: &str, deadline: Duration) -> String {
     line.to_string()
 }
 
-/// Whether a transaction waits between its steps. That follows from what it does, so it is the same in
-/// every run of a seed.
+/// Returns whether the transaction pauses between micro-operations. The choice depends only on its
+/// contents, so it is the same in every run of a seed.
 fn is_long(transaction: &Transaction) -> bool {
     let steps = transaction.micros().iter().map(|micro| match micro {
         Micro::Write { value, .. } | Micro::Append { value, .. } => *value as u64,
@@ -60,7 +61,7 @@ fn is_long(transaction: &Transaction) -> bool {
         && generator(drawn, "transaction.wait").random_ratio(1, LONG_AMONG)
 }
 
-/// An operation on a queue or a lock as a program reads it.
+/// Encodes a queue or lock operation as a request line.
 fn line_of_one(micro: &Micro, node: &str, deadline: Duration) -> String {
     let (f, kind, value) = match micro {
         Micro::Enqueue { value, .. } => ("enqueue", "queue", Some(*value)),
@@ -78,7 +79,7 @@ fn line_of_one(micro: &Micro, node: &str, deadline: Duration) -> String {
     line.to_string()
 }
 
-/// The kind of objects that a transaction is about.
+/// Returns the request's `type` field: the kind of object that the transaction accesses.
 fn type_of(transaction: &Transaction) -> &'static str {
     let is_of_lists =
         |micro: &Micro| matches!(micro, Micro::ReadList { .. } | Micro::Append { .. });
@@ -89,7 +90,7 @@ fn type_of(transaction: &Transaction) -> &'static str {
     }
 }
 
-/// What an answer says of a transaction.
+/// Converts the client program's response into the transaction's outcome and read values.
 pub(super) fn concluded(transaction: &Transaction, answer: Answer) -> Ended {
     let outcome = match answer {
         Answer::Ok(value) => match seen_by(transaction, &value) {
@@ -112,7 +113,8 @@ pub(super) fn concluded(transaction: &Transaction, answer: Answer) -> Ended {
     (outcome, Vec::new())
 }
 
-/// What each step saw; `None` if the steps are not those that were asked for.
+/// Returns the value that each micro-operation read; `None` if the response does not match the
+/// request's micro-operations.
 fn seen_by(transaction: &Transaction, value: &Value) -> Option<Vec<Seen>> {
     if *transaction.purpose() == Purpose::Alone {
         return Some(vec![match transaction.micros() {
@@ -131,7 +133,7 @@ fn seen_by(transaction: &Transaction, value: &Value) -> Option<Vec<Seen>> {
         }
         match micro {
             Micro::Read { .. } => Some(seen_in(step.get(2)?)),
-            // An empty list may be given as nothing.
+            // A client program may send null for an empty list.
             Micro::ReadList { .. } => Some(match seen_in(step.get(2)?) {
                 Seen::Nothing => Seen::List(Vec::new()),
                 seen => seen,

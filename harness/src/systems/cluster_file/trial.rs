@@ -1,6 +1,6 @@
-//! A trial before the load: each function that clients are going to use is done once on the healthy
-//! cluster, and its effect is read. An adapter that takes one for another would be found out only
-//! by a verdict that nobody can explain.
+//! A smoke test before the workload. Each function that the clients will use runs once on the
+//! healthy cluster, and its effect is read back. Otherwise an adapter that confuses two functions
+//! would show up only as an inexplicable verdict.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -17,22 +17,21 @@ use super::super::{ClientWork, Member, System};
 use super::Described;
 use super::program_client::{ProgramClient, SILENT};
 
-/// How long the healthy cluster may take to serve one operation: some elect after they are ready.
+/// Time for the healthy cluster to serve one operation. Some elect a leader only after they report
+/// ready.
 const BOUND: Duration = Duration::from_secs(15);
 
-/// How long one attempt may take.
 const ATTEMPT: Duration = Duration::from_secs(5);
 
-/// How often each node is asked on a cluster that is known to serve.
+/// Attempts per node on a cluster that is known to serve requests.
 const ROUNDS: usize = 2;
 
-/// Between two attempts.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// What the keys of trials are called, or begin with.
+/// Name, or name prefix, of the keys that smoke tests use.
 const KEY: &str = "squall-trial";
 
-/// Tries what is asked of the cluster; any node may serve.
+/// Runs the smoke test for `work`, retrying on every node until the timeout.
 pub(super) async fn of(system: &Described, members: &[Member], work: &ClientWork) -> Result<()> {
     if let Some(kind) = work.transactions {
         return of_transactions(system, members, (kind, KEY), usize::MAX).await;
@@ -52,9 +51,10 @@ pub(super) async fn of(system: &Described, members: &[Member], work: &ClientWork
     }
 }
 
-/// The same on a cluster that is known to serve: whoever refuses twice does not know what is asked.
+/// Runs the smoke test on a cluster that is known to serve requests. If every node refuses twice,
+/// the request counts as unsupported.
 pub(super) async fn once(system: &Described, members: &[Member], work: &ClientWork) -> Result<()> {
-    // Such trials go on side by side, and a store may have one name space for all its objects.
+    // These tests run concurrently, and all objects may share one namespace, so use a new key.
     static TRIALS: AtomicU32 = AtomicU32::new(1);
     let key = &*format!("{KEY}{}", TRIALS.fetch_add(1, Ordering::Relaxed));
     match work.transactions {
@@ -63,10 +63,11 @@ pub(super) async fn once(system: &Described, members: &[Member], work: &ClientWo
     }
 }
 
-/// The transactions that a client does which knows no operations on single objects.
+/// Returns a kind of transaction that the client program supports, to suggest as the workload.
 async fn does_instead(system: &Described, members: &[Member]) -> Option<TransactionKind> {
     for kind in [TransactionKind::ListAppend, TransactionKind::RwRegister, TransactionKind::Bank] {
-        // A process is tried by its first question, and this one may end at another.
+        // Start new processes per kind: a program may exit on a first request that it does not
+        // know.
         let programs = system.new_programs(members.first()?, Some(kind))?;
         for member in members {
             let mut client = ProgramClient::new(Arc::clone(&programs), "trial", &member.id);
@@ -79,7 +80,7 @@ async fn does_instead(system: &Described, members: &[Member]) -> Option<Transact
     None
 }
 
-/// Each function that clients are going to use is done once.
+/// Runs each function in `work` once and checks the result.
 async fn of_operations(
     system: &Described,
     members: &[Member],
@@ -115,7 +116,7 @@ async fn of_operations(
     Ok(())
 }
 
-/// One transaction of the workload's own kind changes something, and the next one reads it.
+/// Runs one writing transaction of the given kind, then checks that a second one reads the write.
 async fn of_transactions(
     system: &Described,
     members: &[Member],
@@ -124,7 +125,7 @@ async fn of_transactions(
 ) -> Result<()> {
     let (first, read, seen) = change_and_read(kind, key);
     if kind == TransactionKind::Lock {
-        // Only who holds a lock can give it back.
+        // Only the holder can release a lock, so one client does both.
         return change((system, rounds), members, &[first.into(), read.into()]).await.map(drop);
     }
     let times = change((system, rounds), members, &[first.into()]).await?;
@@ -133,7 +134,7 @@ async fn of_transactions(
     expect_any((system, rounds), members, read, &seen).await
 }
 
-/// What a read may see of a change that happened at least once, and at most `times` times.
+/// Lists the values that a read may return after a write was applied 1 to `times` times.
 fn repeated(times: usize, seen: impl Fn(usize) -> Seen) -> Vec<Seen> {
     (1..=times).map(seen).collect()
 }
@@ -142,7 +143,7 @@ fn sevens(n: usize) -> Seen {
     Seen::List(vec![7; n])
 }
 
-/// A change, a read of it, and what that is to see.
+/// Returns a writing transaction, one that reads its effect, and the value expected from the read.
 fn change_and_read(kind: TransactionKind, name: &str) -> (Transaction, Transaction, Seen) {
     let key = || name.into();
     match kind {
@@ -174,8 +175,8 @@ fn change_and_read(kind: TransactionKind, name: &str) -> (Transaction, Transacti
     }
 }
 
-/// Asks one node after the other until one has served the task, and a read has seen what it is to
-/// see: replicas may lag for a moment.
+/// Tries the nodes in turn until `request` succeeds and returns `expected`, if that is given. Wrong
+/// values are retried, because replicas may lag briefly.
 async fn expect(
     asked: (&Described, usize),
     members: &[Member],
@@ -185,7 +186,7 @@ async fn expect(
     expect_any(asked, members, request, seen.as_slice()).await
 }
 
-/// The same for a read that may see any of several things.
+/// Tries the nodes in turn until `request` returns any of the `expected` values.
 async fn expect_any(
     asked: (&Described, usize),
     members: &[Member],
@@ -195,13 +196,14 @@ async fn expect_any(
     ask(asked, members, &[request.into()], seen).await.map(drop)
 }
 
-/// Has one client make these requests in a row, and says how often they may have happened: an attempt
-/// whose outcome is unknown is made again.
+/// Sends `requests` in order from one client, and returns how many times they may have been
+/// applied: an attempt with an unknown outcome is retried.
 async fn change(asked: (&Described, usize), members: &[Member], all: &[Request]) -> Result<usize> {
     ask(asked, members, all, &[]).await
 }
 
-/// Asks until the last request has seen one of `seen`, if there are any; counts as [`change`] does.
+/// Retries `requests` until the last one succeeds and returns one of `expected` (any value, if that
+/// is empty). Returns how many times they may have been applied.
 async fn ask(
     (system, rounds): (&Described, usize),
     members: &[Member],
@@ -211,7 +213,7 @@ async fn ask(
     let mut times = 1;
     let limit = Patience::of_all(system.settings.limit(BOUND));
     let mut said = String::new();
-    // A change is tried at one node after the other, and its value stays the same.
+    // Retry on each node in turn, always writing the same value.
     for member in members.iter().cycle().take(members.len().saturating_mul(rounds)) {
         let mut client = system.client(member, "trial");
         let (mut request, mut outcome) = (&requests[0], Outcome::Ok(Seen::Nothing));
@@ -234,7 +236,7 @@ async fn ask(
                 if note.kind == "unsupported" {
                     bail!("the smoke test before the workload failed: {said}");
                 }
-                // No other node makes a better program of it.
+                // A broken client program fails on every node, so do not retry.
                 if note.kind == "client" && note.message != SILENT {
                     bail!("the client program failed: {}", note.message);
                 }
@@ -251,8 +253,7 @@ async fn ask(
     }
 }
 
-/// Does a request once, and says what it saw. Of a transaction, the first step is the one that sees
-/// something.
+/// Sends `request` once. For a transaction, the outcome holds the first micro-operation's value.
 async fn attempt(client: &mut dyn StoreClient, request: &Request) -> Outcome {
     let (outcome, seen) = match client.prepare(request, Stamp(1), ATTEMPT).await {
         Err(note) => (Outcome::Failed(note), Vec::new()),
@@ -267,7 +268,7 @@ async fn attempt(client: &mut dyn StoreClient, request: &Request) -> Outcome {
     }
 }
 
-/// An empty set may be given as nothing.
+/// Compares read values; an empty set also matches an expected absent value.
 fn same(wanted: &Seen, found: &Seen) -> bool {
     wanted == found || (*wanted == Seen::Nothing && *found == Seen::List(Vec::new()))
 }

@@ -1,4 +1,4 @@
-//! `[usual]` of a cluster file: the test that `squall run FILE` is without further options.
+//! The `[usual]` table of a cluster file: option defaults for `squall run FILE`.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,7 @@ impl Usual {
         *self == Usual::default()
     }
 
-    /// Checks the number. Whoever draws a plan knows the names.
+    /// Checks the node count. Workload and fault names are checked when the plan is generated.
     pub(super) fn validate(&self) -> Result<(), String> {
         match self.nodes {
             Some(0) => Err("`usual.nodes` is 0, but a cluster needs at least one node".into()),

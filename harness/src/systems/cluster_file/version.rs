@@ -1,4 +1,4 @@
-//! The version of a database, as a command of its cluster file prints it.
+//! Gets a database's version from the `version` command of its cluster file.
 
 use std::path::Path;
 use std::time::Duration;
@@ -6,11 +6,11 @@ use std::time::Duration;
 use super::Settings;
 use super::tested::PROGRAM;
 
-/// How long `version` may take.
+/// Timeout of the `version` command.
 const VERSION_BOUND: Duration = Duration::from_secs(5);
 
 impl Settings {
-    /// The first line that `version` prints, if there is one.
+    /// Runs the `version` command and returns the first line of its output, if any.
     pub(super) fn version(&self, path: &str, program: Option<&Path>) -> Option<String> {
         let mut asked = std::process::Command::new("timeout");
         asked

@@ -1,24 +1,25 @@
-//! A command line without a shell: images of one static program have none.
+//! Splits a command line into arguments without a shell, because container images with a single
+//! static binary have no shell.
 
-/// A program and its arguments.
+/// A program and its arguments, before variable expansion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Words(Vec<Word>);
 
-/// Parts of one word, and whether variables in them have values.
+/// The segments of one argument, each with a flag for whether variables in it are expanded.
 type Word = Vec<(String, bool)>;
 
 impl Words {
-    /// Words in which nothing has another meaning.
+    /// Builds a command line from literal arguments, in which no variables are expanded.
     pub(super) fn plain(words: impl Iterator<Item = String>) -> Words {
         Words(words.map(|word| vec![(word, false)]).collect())
     }
 
-    /// The first word as it was written.
+    /// Returns the program name, without expanding variables.
     pub(super) fn program(&self) -> Option<String> {
         Some(self.0.first()?.iter().map(|(text, _)| text.as_str()).collect())
     }
 
-    /// The words with the values of variables.
+    /// Returns the arguments, with `fill` applied to each segment that allows variable expansion.
     pub(super) fn filled(&self, fill: impl Fn(&str) -> String) -> Vec<String> {
         let part =
             |(text, varies): &(String, bool)| if *varies { fill(text) } else { text.clone() };
@@ -26,10 +27,10 @@ impl Words {
     }
 }
 
-/// Splits a line as a shell does, without what only a shell can do. `exec` at its beginning goes.
+/// Splits `line` by shell quoting rules and drops a leading `exec`.
 ///
 /// # Errors
-/// The letters that need a shell.
+/// The first construct that needs a real shell, such as `|` or `$(`.
 pub(super) fn split(line: &str) -> Result<Words, String> {
     let (mut words, mut word): (Vec<Word>, Option<Word>) = (Vec::new(), None);
     let mut letters = line.trim().chars().peekable();

@@ -1,5 +1,5 @@
-//! One client of one member: what it sends for an operation, and what it makes of the answer or of
-//! none.
+//! The etcd client: encodes each operation as a gateway request, and maps the response or failure
+//! to an outcome.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use squall_workloads::{
 use super::super::http::{Connection, HttpError, Response};
 use super::refusal::refusal;
 
-/// One client of one member. It never retries, and never asks another member.
+/// A client bound to one etcd member. It never retries and never contacts another member.
 pub(super) struct EtcdClient {
     pub(super) node: String,
     pub(super) address: SocketAddr,
@@ -25,7 +25,7 @@ pub(super) struct EtcdClient {
 }
 
 impl EtcdClient {
-    /// The connection, made anew if need be.
+    /// Returns the open connection, reconnecting if it is no longer usable.
     pub(super) async fn connect(
         &mut self,
         deadline: Duration,
@@ -90,7 +90,7 @@ impl StoreClient for EtcdClient {
     }
 }
 
-/// Path and body of the question for an operation; `None` for what no single request does.
+/// Returns the path and JSON body for `operation`; `None` if no single request implements it.
 pub(super) fn request(operation: &Operation, serializable: bool) -> Option<(&'static str, String)> {
     let key = BASE64_STANDARD.encode(&*operation.key);
     let encoded = |value: i64| BASE64_STANDARD.encode(value.to_string());
@@ -103,7 +103,7 @@ pub(super) fn request(operation: &Operation, serializable: bool) -> Option<(&'st
         }
         (Function::Read, _) => ("/v3/kv/range", format!(r#"{{"key":"{key}"}}"#)),
         (Function::Cas, Argument::Pair(expected, new)) => {
-            // A key that was never written has no creation; comparing its value would compare with
+            // Test for an absent key by its create revision: a value comparison would compare with
             // the empty string.
             let compare = match expected {
                 Some(value) => format!(r#""target":"VALUE","value":"{}""#, encoded(value)),
@@ -119,7 +119,7 @@ pub(super) fn request(operation: &Operation, serializable: bool) -> Option<(&'st
     })
 }
 
-/// What a reply, or its absence, says of an operation.
+/// Maps an HTTP response or transport error to the operation's outcome.
 pub(super) fn conclude(operation: &Operation, reply: Result<Response, HttpError>) -> Outcome {
     let (never_happened, note) = match reply {
         Ok(response) if response.status == 200 => match answer(operation, &response.body) {
@@ -138,7 +138,7 @@ pub(super) fn conclude(operation: &Operation, reply: Result<Response, HttpError>
     }
 }
 
-/// Whether what was asked certainly never happens, and why there is no good reply.
+/// Returns whether a failed request definitely had no effect, and a description of the error.
 pub(super) fn failure(reply: Result<Response, HttpError>) -> (bool, ErrorNote) {
     match reply {
         Ok(response) => refusal(&response),
@@ -150,44 +150,44 @@ pub(super) fn failure(reply: Result<Response, HttpError>) -> (bool, ErrorNote) {
     }
 }
 
-/// What a good reply says.
+/// The result of an operation, decoded from an HTTP 200 response.
 enum Answer {
-    /// It happened.
+    /// The operation succeeded, with the value that it read, if any.
     Done(Seen),
-    /// A compare-and-set found this instead.
+    /// A compare-and-set failed because the key held this value.
     Found(Seen),
 }
 
-/// The part of a reply to a put, a range or a transaction that matters.
+/// The fields that the client needs from a put, range or txn response.
 #[derive(Deserialize)]
 struct Reply {
-    /// In every reply; without it a body is something else.
+    /// Required, so that JSON that is not an etcd response fails to parse.
     #[serde(rename = "header")]
     _header: IgnoredAny,
     #[serde(default)]
     kvs: Vec<Pair>,
-    /// Of a transaction: whether the comparison held. False is left out.
+    /// For a txn: whether the comparison succeeded. etcd omits the field when false.
     #[serde(default)]
     succeeded: bool,
-    /// Of a transaction: the answers to its parts.
+    /// For a txn: the response to each of its requests.
     #[serde(default)]
     responses: Vec<Part>,
 }
 
-/// The answer to a part of a transaction.
+/// The response to one request inside a txn.
 #[derive(Deserialize)]
 struct Part {
     response_range: Option<Range>,
 }
 
-/// The answer to a range within a transaction.
+/// The response to a range request inside a txn.
 #[derive(Deserialize)]
 struct Range {
     #[serde(default)]
     kvs: Vec<Pair>,
 }
 
-/// Base64 both; what is empty is left out.
+/// A key and its value, both in Base64. etcd omits empty fields.
 #[derive(Deserialize)]
 struct Pair {
     #[serde(default)]
@@ -209,14 +209,14 @@ fn answer(operation: &Operation, body: &[u8]) -> Option<Answer> {
     }
 }
 
-/// What stands under the operation's key.
+/// Decodes the value of the operation's key from a range response.
 fn seen(operation: &Operation, pairs: &[Pair]) -> Option<Seen> {
     let value = match pairs {
         [] => return Some(Seen::Nothing),
         [Pair { key, value }] if BASE64_STANDARD.decode(key).ok()? == operation.key.as_bytes() => {
             BASE64_STANDARD.decode(value).ok()?
         }
-        // A wrong answer in a right form is for the judge, not for the error count.
+        // Well-formed but wrong data must reach the checker, not be counted as an error.
         _ => return Some(Seen::from_text(Some("(values of other keys)"))),
     };
     Some(Seen::from_text(Some(&String::from_utf8_lossy(&value))))

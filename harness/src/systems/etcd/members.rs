@@ -1,11 +1,11 @@
-//! Who is a member of an etcd cluster, by the members' API of its gateway: list, add, promote,
-//! remove; and who leads it.
+//! etcd membership through the gateway's cluster API: listing, adding, promoting and removing
+//! members, and transferring leadership.
 //!
-//! A member is known by its peer URL, which it has before it is started; its name it tells when it
-//! starts. An identity that was removed never comes back (etcd's documentation, "Runtime
-//! reconfiguration design"): who enters again is announced again, and begins with an empty folder.
-//! Who enters learns first, as that documentation has it: a learner that never starts costs no
-//! majority, and it votes only when it has what the others have.
+//! A member is identified by its peer URL, because it reports its name only once it starts. A
+//! removed identity never returns (etcd documentation, "Runtime reconfiguration design"), so a node
+//! that rejoins is added again and starts with an empty directory. As that documentation
+//! recommends, a node joins as a learner: a learner that never starts does not affect the quorum,
+//! and it votes only once it has caught up.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -18,11 +18,12 @@ use super::super::{ASK_TIMEOUT, Asked, Member, Standing};
 use super::refusal::{Refused, refusal, refused};
 use super::{PEER_PORT, endpoint};
 
-/// A change is refused while members were not connected for 5 s (`HealthInterval`,
-/// `server/etcdserver/server.go`); a start, an election and what a newcomer must be sent more.
+/// Time allowed for a membership change. etcd rejects changes until members have been connected for
+/// 5 s (`HealthInterval`, `server/etcdserver/server.go`); the rest covers a start, an election and
+/// the new member's catch-up.
 pub(super) const CHANGE_BOUND: Duration = Duration::from_secs(8);
 
-/// A member as the list has it.
+/// An entry of etcd's member list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Listed {
     id: String,
@@ -34,8 +35,7 @@ fn peer_url(address: Ipv4Addr) -> String {
     format!("http://{address}:{PEER_PORT}")
 }
 
-/// Where a member stands: who leads in which term it says by itself, who votes by the list that it
-/// has applied.
+/// Returns the member's own view of leadership, the term and the applied configuration.
 pub(super) async fn standing(member: &Member) -> Result<Standing> {
     let own = super::status::standing(member).await?;
     let listed = list(member).await?;
@@ -48,14 +48,14 @@ pub(super) async fn standing(member: &Member) -> Result<Standing> {
         term: own.figures.get("raft_term").copied().unwrap_or_default(),
         voters: addresses(false),
         learners: addresses(true),
-        // What is listed was applied, so it is committed; and etcd changes one member at a time,
-        // without a joint configuration.
+        // The list is applied and hence committed, and etcd changes one member at a time, without
+        // joint consensus.
         changing: false,
     })
 }
 
-/// Announces members, who learn at first, and removes others, one request each; ends with the first
-/// that is not done.
+/// Adds `add` as learners, then removes `remove`, with one request each. Stops at the first request
+/// that does not succeed.
 pub(super) async fn change(leader: &Member, add: &[Member], remove: &[Member]) -> Asked {
     for member in add {
         let body = json!({"peerURLs": [peer_url(member.address)], "isLearner": true});
@@ -79,7 +79,7 @@ pub(super) async fn change(leader: &Member, add: &[Member], remove: &[Member]) -
     Asked::Done
 }
 
-/// Lets a member that learns vote.
+/// Promotes a learner to a voter.
 pub(super) async fn promote(leader: &Member, member: &Member) -> Asked {
     match find(leader, member).await {
         Ok(Some(Listed { learns: false, .. })) => Asked::Done,
@@ -91,7 +91,7 @@ pub(super) async fn promote(leader: &Member, member: &Member) -> Asked {
     }
 }
 
-/// Hands the leadership to a member.
+/// Transfers leadership to the member at `address`.
 pub(super) async fn transfer(leader: &Member, address: Ipv4Addr) -> Asked {
     let address = address.to_string();
     match list(leader).await {
@@ -106,7 +106,7 @@ pub(super) async fn transfer(leader: &Member, address: Ipv4Addr) -> Asked {
     }
 }
 
-/// A member by its address; who could not be asked for the list was asked for no change.
+/// Looks up `member` by address. A failure is safe to retry, as no change was requested yet.
 async fn find(leader: &Member, member: &Member) -> Result<Option<Listed>, Asked> {
     let address = member.address.to_string();
     let listed = list(leader).await.map_err(|error| Asked::NotYet(format!("{error:#}")))?;
@@ -125,7 +125,7 @@ fn conclude(response: Result<Response, HttpError>) -> Asked {
             match refused(&response) {
                 Refused::ForNow => Asked::NotYet(said),
                 Refused::ForGood => Asked::Refused(said),
-                // A timeout, say: it may have been proposed.
+                // After a timeout, for example, the change may have been proposed.
                 Refused::Perhaps => Asked::Unknown(said),
             }
         }
@@ -145,7 +145,7 @@ async fn list(member: &Member) -> Result<Vec<Listed>> {
         .with_context(|| format!("the response from {} contains no member list", member.id))
 }
 
-/// Protobuf's JSON leaves out what is false or empty.
+/// Parses a member list response. Protobuf's JSON mapping omits false and empty fields.
 fn listed_in(fields: &Value) -> Option<Vec<Listed>> {
     let members = fields.get("members")?.as_array()?.iter();
     let listed = |member: &Value| {

@@ -1,5 +1,4 @@
-//! The program of the distribution: where it is, which release it is, and what its environment must
-//! say.
+//! Locates the installed etcd binary, parses its version, and provides the environment it needs.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,7 +11,7 @@ use super::super::program::ask_version;
 
 const MISSING: &str = "`etcd` was not found; install it with `apt-get install etcd-server`";
 
-/// The program and its version.
+/// Returns the path and version of the installed etcd binary.
 pub(super) fn find() -> Result<(PathBuf, String)> {
     let program = find_program("etcd").ok_or_else(|| anyhow!(MISSING))?;
     let version = ask_version(&program, &environment()).and_then(|said| version_in(&said));
@@ -20,7 +19,7 @@ pub(super) fn find() -> Result<(PathBuf, String)> {
     Ok((program, version))
 }
 
-/// `3.4.23` from `etcd Version: 3.4.23` and whatever follows.
+/// Extracts the version, such as `3.4.23`, from output that starts with `etcd Version: 3.4.23`.
 pub(super) fn version_in(said: &str) -> Result<String> {
     let first = said.lines().next().unwrap_or_default();
     let version = first.strip_prefix("etcd Version: ").unwrap_or_default().trim();
@@ -31,16 +30,17 @@ pub(super) fn version_in(said: &str) -> Result<String> {
             first.chars().take(80).collect::<String>()
         );
     };
-    // 3.3 has the gateway at another path, and the distributions that ship it have no newer one.
+    // etcd 3.3 serves the gateway at another path, and distributions that ship it have no newer
+    // one.
     if (major, minor) < (3, 4) {
         bail!("found etcd {major}.{minor}, but Squall needs 3.4 or newer");
     }
     Ok(version.chars().filter(|c| c.is_ascii_graphic()).take(40).collect())
 }
 
-/// Whether members may go back after an upgrade. etcd runs two neighbouring minor versions side by
-/// side, and a minor version is left again only by a procedure of its own
-/// (<https://etcd.io/docs/v3.6/downgrades/>).
+/// Checks that etcd supports this rolling upgrade, and returns whether it can be rolled back.
+/// Adjacent minor versions can run side by side, but leaving a minor version needs a separate
+/// procedure (<https://etcd.io/docs/v3.6/downgrades/>).
 pub(super) fn upgrades(from: &str, to: &str) -> Result<bool, String> {
     let numbers = |version: &str| {
         let mut numbers = version.split('.').map_while(|number| number.parse::<u32>().ok());
@@ -58,8 +58,8 @@ pub(super) fn upgrades(from: &str, to: &str) -> Result<bool, String> {
     }
 }
 
-/// etcd refuses to start on architectures it is not tested on, unless this variable names them in
-/// Go's words.
+/// Returns etcd's extra environment. etcd refuses to start on an untested architecture unless
+/// `ETCD_UNSUPPORTED_ARCH` holds Go's name for it.
 pub(in crate::systems) fn environment() -> BTreeMap<String, String> {
     let go = match std::env::consts::ARCH {
         "x86_64" => return BTreeMap::new(),

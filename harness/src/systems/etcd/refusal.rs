@@ -1,4 +1,5 @@
-//! Errors as the gateway tells them, and what each says of the request that it answers.
+//! Classifies the error responses of etcd's gateway: was the request definitely rejected, and can a
+//! retry succeed?
 
 use std::borrow::Cow;
 
@@ -7,7 +8,7 @@ use squall_workloads::ErrorNote;
 
 use super::super::http::Response;
 
-/// An error as the gateway tells it: gRPC's code and etcd's words.
+/// The body of a gateway error response: a gRPC status code and etcd's message.
 #[derive(Deserialize)]
 struct Refusal {
     code: u32,
@@ -15,7 +16,7 @@ struct Refusal {
     message: String,
 }
 
-/// Whether a refused write certainly never happens, and what the refusal says.
+/// Returns whether the rejected request definitely had no effect, and a description of the error.
 pub(super) fn refusal(response: &Response) -> (bool, ErrorNote) {
     match read(response) {
         Some(refusal) => (
@@ -32,18 +33,18 @@ pub(super) fn refusal(response: &Response) -> (bool, ErrorNote) {
     }
 }
 
-/// What a refusal says of the request that it answers.
+/// The meaning of an etcd error for the request that caused it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Refused {
-    /// It is not done, and the same may be done when it is asked for again.
+    /// The request had no effect, and a retry may succeed.
     ForNow,
-    /// It is not done, and never will be.
+    /// The request had no effect, and a retry would fail too.
     ForGood,
-    /// It may be done, or be done later.
+    /// The request may have taken effect, or may still do so.
     Perhaps,
 }
 
-/// What this refusal of a change of the members says.
+/// Classifies an error response; a body that cannot be parsed is indeterminate.
 pub(super) fn refused(response: &Response) -> Refused {
     read(response).map_or(Refused::Perhaps, |refusal| refusal.meaning())
 }
@@ -52,11 +53,11 @@ fn read(response: &Response) -> Option<Refusal> {
     serde_json::from_slice(&response.body).ok()
 }
 
-/// Before the words of etcd itself; everything else comes from gRPC or from the gateway.
+/// Prefix of etcd's own error messages; all others come from gRPC or the gateway.
 const OWN_WORDS: &str = "etcdserver: ";
 
-/// What etcd checks before it proposes anything, or makes nothing of when it is applied, and what
-/// may pass later (`api/v3rpc/interceptor.go`; `etcdserver/server.go`, `mayAddMember`,
+/// Errors that may clear on a retry. etcd raises them before proposing the request, or ignores the
+/// request when applying it (`api/v3rpc/interceptor.go`; `etcdserver/server.go`, `mayAddMember`,
 /// `mayRemoveMember`, `mayPromote`; `ValidateConfigurationChange`).
 const FOR_NOW: [&str; 13] = [
     "bad leader transferee",
@@ -74,7 +75,7 @@ const FOR_NOW: [&str; 13] = [
     "unhealthy cluster",
 ];
 
-/// What etcd never does, whenever it is asked.
+/// Errors for requests that etcd always rejects.
 const FOR_GOOD: [&str; 9] = [
     "duplicate key given in txn request",
     "given member URLs are invalid",
@@ -88,12 +89,12 @@ const FOR_GOOD: [&str; 9] = [
 ];
 
 impl Refusal {
-    /// Etcd's own words decide, whatever the code: 3.6 gave some refusals another one, and every
-    /// release sends some with the code of an unknown error (`api/v3rpc/util.go`, `togRPCError`).
+    /// Classifies by etcd's message in preference to the code: 3.6 changed some codes, and every
+    /// release sends some errors as `UNKNOWN` (`api/v3rpc/util.go`, `togRPCError`).
     ///
-    /// Words that are not listed may come after the proposal: every kind of timeout, `leader
-    /// changed`, `server stopped`. `mvcc: database space exceeded` is told before the proposal, but
-    /// also by `quotaApplierV3.Put`, which writes first and complains then.
+    /// Unlisted messages may follow the proposal: all timeouts, `leader changed`, `server stopped`.
+    /// `mvcc: database space exceeded` is raised before the proposal, but also by
+    /// `quotaApplierV3.Put`, which writes first and fails afterwards.
     fn meaning(&self) -> Refused {
         match self.message.strip_prefix(OWN_WORDS) {
             Some(words) if FOR_NOW.contains(&words) => Refused::ForNow,
@@ -103,15 +104,15 @@ impl Refusal {
                 "invalid-argument" | "permission-denied" | "unauthenticated" | "unimplemented" => {
                     Refused::ForGood
                 }
-                // `context deadline exceeded` among them, which the proposal itself may end with.
+                // This includes `context deadline exceeded`, which the proposal itself can return.
                 _ => Refused::Perhaps,
             },
         }
     }
 }
 
-/// A status code after gRPC's names (grpc/grpc, `doc/statuscodes.md`); its `UNKNOWN` is an error
-/// here and no outcome.
+/// Returns the name of a gRPC status code (grpc/grpc, `doc/statuscodes.md`). `UNKNOWN` becomes
+/// `unknown-error`, so that it is not confused with an unknown outcome.
 fn name_of(code: u32) -> Cow<'static, str> {
     const NAMES: [&str; 17] = [
         "ok",
@@ -140,8 +141,8 @@ fn name_of(code: u32) -> Cow<'static, str> {
 mod tests {
     use super::*;
 
-    /// Replies as each release sends them: those of 3.4.23 and 3.5.1 were recorded; those of 3.6
-    /// are what its table of errors (`api/v3rpc/rpctypes/error.go`) and its gateway make of them.
+    /// Error responses by release. Those of 3.4.23 and 3.5.1 were recorded; those of 3.6 are
+    /// derived from its error table (`api/v3rpc/rpctypes/error.go`) and its gateway.
     const REPLIES: &[(Refused, u16, &str)] = &[
         // 3.4
         (

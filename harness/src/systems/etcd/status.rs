@@ -1,5 +1,4 @@
-//! What a member says of itself: whom it takes for the leader, how far it is, whether it is
-//! healthy.
+//! Queries an etcd member's status: the leader it knows, its Raft progress, and its health.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +11,7 @@ use super::super::{ASK_TIMEOUT, Member, NodeStatus};
 use super::endpoint;
 use super::refusal::refusal;
 
-/// What a member knows by itself.
+/// The status that an etcd member reports locally, without a quorum.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Standing {
     pub(super) member: u64,
@@ -50,7 +49,7 @@ pub(super) fn standing_in(fields: &Value) -> Option<Standing> {
     })
 }
 
-/// Protobuf's JSON writes 64-bit numbers as strings, and leaves zeros out.
+/// Parses a number. Protobuf's JSON mapping writes 64-bit integers as strings and omits zeros.
 fn number_in(value: &Value) -> Option<u64> {
     value.as_str().map_or_else(|| value.as_u64(), |text| text.parse().ok())
 }
@@ -58,7 +57,7 @@ fn number_in(value: &Value) -> Option<u64> {
 pub(super) fn node_status(standing: &Standing, health: Result<Response, HttpError>) -> NodeStatus {
     let (healthy, health) = match health {
         Ok(response) if says_healthy(&response) => (true, "healthy".to_owned()),
-        // Made a note of, because a note is short whatever a node sends.
+        // `ErrorNote` truncates the body, however much the node sent.
         Ok(response) => (
             false,
             ErrorNote::new("not healthy", String::from_utf8_lossy(&response.body).trim_end())

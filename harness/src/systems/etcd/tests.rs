@@ -1,5 +1,5 @@
-//! What we send to etcd and make of its answers, word by word, and against a real etcd where this
-//! machine has one.
+//! Tests of the etcd adapter: command lines, request encoding and response classification. One test
+//! runs against a real etcd, if it is installed.
 
 use std::io::Write;
 use std::process::{Child, Command, Stdio};
@@ -176,7 +176,8 @@ fn reads_what_a_key_holds() {
     );
 }
 
-/// Reads are definite whatever happens; of writes only what etcd refuses before it proposes.
+/// A read that errors always counts as failed. A write does only if etcd rejects it before
+/// proposing it.
 #[test]
 fn tells_what_never_happened_from_what_may_have() {
     let refused = |code: u32, message: &str| {
@@ -207,7 +208,7 @@ fn tells_what_never_happened_from_what_may_have() {
         ("unknown deadline-exceeded", 504, refused(4, "context deadline exceeded")),
         ("unknown unknown-error", 500, refused(2, "context deadline exceeded")),
         ("unknown data-loss", 500, refused(15, "etcdserver: corrupt cluster")),
-        // As the gateway of 3.6 writes it.
+        // The error format of etcd 3.6's gateway.
         (
             "unknown unavailable",
             503,
@@ -303,7 +304,7 @@ fn is_ready_only_with_a_leader_and_a_majority() {
     assert_eq!(standing_in(&json!([1])), None);
 }
 
-/// A member that ends with the test.
+/// An etcd process that is killed on drop.
 struct Node {
     child: Child,
     _folder: tempfile::TempDir,
@@ -329,7 +330,8 @@ impl Node {
         Node { child: process.spawn().expect("etcd can be started"), _folder: folder }
     }
 
-    /// SIGSTOP is taken when a thread is next scheduled, which a loaded machine puts off.
+    /// Waits until all threads have stopped. SIGSTOP only takes effect when a thread is next
+    /// scheduled, which can be late on a loaded machine.
     async fn wait_until_stopped(&self) {
         let began = Instant::now();
         let tasks = format!("/proc/{}/task", self.child.id());
@@ -351,13 +353,13 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // Killing works on a stopped process, too.
+        // SIGKILL also works on a stopped process.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// Asks until the member is ready, for 30 s at most: a loaded machine elects slowly.
+/// Polls until the member is ready, for up to 30 s, because elections are slow under load.
 async fn wait_until_ready(etcd: &Etcd, member: &Member) -> NodeStatus {
     let began = Instant::now();
     loop {
@@ -393,7 +395,7 @@ async fn a_real_etcd_is_started_asked_paused_and_killed() {
             return;
         }
     };
-    // An address of this very process, so that tests of two checkouts do not meet.
+    // The address is derived from the PID, so that concurrent test processes do not collide.
     let [.., high, low] = std::process::id().to_be_bytes();
     let member = member("n1", [127, 77, high, low]);
     let long = Duration::from_secs(5);
@@ -446,7 +448,7 @@ async fn a_real_etcd_is_started_asked_paused_and_killed() {
         "the write in doubt may have happened, and nothing else: {after}"
     );
 
-    // Its connection was in use a moment ago; the write must not go into the void.
+    // The connection is stale. The client must notice that before it sends the write.
     drop(node);
     assert_eq!(ask(&mut *client, Operation::write("k", 9), long).await, "not sent: unreachable");
     assert!(etcd.status(&member).await.is_err());

@@ -1,8 +1,8 @@
-//! Transactions over etcd's `txn`, which compares and writes but cannot compute.
+//! Optimistic transactions on etcd's `txn` call, which can compare and write but not compute.
 //!
-//! So a transaction that changes something takes two requests: one reads all its keys at one
-//! revision, the other writes the results if no key has changed since. If one has, nothing happened
-//! and the transaction failed; it is never tried again. What only reads is a single request.
+//! A writing transaction takes two requests. The first reads all its keys at one revision; the
+//! second writes the results if no key has changed since. On a conflict the transaction fails
+//! without effect and is never retried. A read-only transaction is a single request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,10 +19,10 @@ use super::super::http::{HttpError, Response};
 use super::super::transaction::{Played, play};
 use super::client::{EtcdClient, failure};
 
-/// Where the gateway takes transactions.
+/// The gateway's endpoint for transactions.
 const PATH: &str = "/v3/kv/txn";
 
-/// What a key holds, and when it was last changed; revision 0 where it does not exist.
+/// A key's value and the revision of its last modification, which is 0 if the key is absent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Held {
     text: Option<String>,
@@ -38,14 +38,14 @@ impl EtcdClient {
         transaction: &Transaction,
         deadline: Duration,
     ) -> Result<(), ErrorNote> {
-        // What is written must rest on what is true, so only reads may ask one member alone.
+        // Writes must not be based on stale reads, so only read-only transactions read locally.
         let is_local = self.serializable && transaction.changes_nothing();
         let read = read_request(transaction, is_local);
         self.connect(deadline).await?.encode_post(PATH, &read);
         Ok(())
     }
 
-    /// Does the transaction that was prepared.
+    /// Executes the transaction whose first request was prepared.
     pub(super) async fn transact(&mut self, transaction: &Transaction) -> Ended {
         match self.try_transaction(transaction).await {
             Ok(seen) => (Outcome::Ok(Seen::Nothing), seen),
@@ -57,7 +57,7 @@ impl EtcdClient {
         let Some(connection) = &mut self.connection else {
             return Err(Outcome::Failed(ErrorNote::new("unreachable", "not connected")));
         };
-        // Nothing was written yet.
+        // Nothing has been written yet, so any error is a definite failure.
         let held = held_in(transaction, connection.exchange().await)
             .map_err(|(_, note)| Outcome::Failed(note))?;
         let text = |key: &str| held.get(key)?.text.clone();
@@ -86,7 +86,7 @@ fn encoded(text: &str) -> String {
     BASE64_STANDARD.encode(text)
 }
 
-/// Reads every key of a transaction once, all at one revision.
+/// Builds the request that reads each of the transaction's keys once, all at one revision.
 fn read_request(transaction: &Transaction, serializable: bool) -> String {
     let keys: BTreeSet<&str> =
         sorting::set(transaction.micros().iter().map(|micro| &**micro.key()));
@@ -100,7 +100,7 @@ fn read_request(transaction: &Transaction, serializable: bool) -> String {
     json!({ "success": keys.into_iter().map(range).collect::<Vec<_>>() }).to_string()
 }
 
-/// Writes texts if no key that was read has changed since.
+/// Builds the request that stores `written` if no key has changed since it was read.
 fn write_request<'a>(held: &AllHeld, written: impl Iterator<Item = (&'a str, &'a str)>) -> String {
     let is_same = |(key, held): (&String, &Held)| {
         json!({
@@ -118,20 +118,20 @@ fn write_request<'a>(held: &AllHeld, written: impl Iterator<Item = (&'a str, &'a
     .to_string()
 }
 
-/// The part of a reply that matters.
+/// The fields that the client needs from a txn response.
 #[derive(Deserialize)]
 struct Reply {
-    /// In every reply; without it a body is something else.
+    /// Required, so that JSON that is not an etcd response fails to parse.
     #[serde(rename = "header")]
     _header: IgnoredAny,
-    /// Whether the comparisons held. False is left out.
+    /// Whether all comparisons succeeded. etcd omits the field when false.
     #[serde(default)]
     succeeded: bool,
     #[serde(default)]
     responses: Vec<Value>,
 }
 
-/// Base64 both; what is empty is left out.
+/// A key and its value in Base64, with their revision. etcd omits empty fields.
 #[derive(Deserialize)]
 struct Pair {
     #[serde(default)]
@@ -141,7 +141,7 @@ struct Pair {
     mod_revision: String,
 }
 
-/// Why there is no answer, and whether the request certainly did nothing.
+/// Whether a failed request definitely had no effect, and a description of the error.
 type Lost = (bool, ErrorNote);
 
 fn reply_in(reply: Result<Response, HttpError>) -> Result<(Reply, String), Lost> {
@@ -158,7 +158,7 @@ fn malformed(body: &str) -> Lost {
     (false, ErrorNote::new("malformed-reply", body))
 }
 
-/// What the keys of a transaction hold.
+/// Decodes the value and revision of each of the transaction's keys from the read response.
 fn held_in(transaction: &Transaction, reply: Result<Response, HttpError>) -> Result<AllHeld, Lost> {
     let (reply, body) = reply_in(reply)?;
     let absent = |key: &str| (key.to_owned(), Held { text: None, revision: "0".into() });
@@ -182,7 +182,7 @@ fn held_in(transaction: &Transaction, reply: Result<Response, HttpError>) -> Res
     Ok(held)
 }
 
-/// Whether the comparisons held, and so the writes happened.
+/// Returns whether the comparisons succeeded, and thus whether the writes were applied.
 fn decided(reply: Result<Response, HttpError>) -> Result<bool, Lost> {
     reply_in(reply).map(|(reply, _)| reply.succeeded)
 }
@@ -201,7 +201,7 @@ mod tests {
         ])
     }
 
-    /// `l` holds `17,` since revision 5, and `x` does not exist.
+    /// A read response in which `l` holds `17,` since revision 5, and `x` does not exist.
     const READ: &str = r#"{"header":{"revision":"9"},"succeeded":true,"responses":[{"response_range":{"header":{},"kvs":[{"key":"bA==","create_revision":"4","mod_revision":"5","version":"2","value":"MTcs"}],"count":"1"}},{"response_range":{"header":{}}}]}"#;
 
     #[test]

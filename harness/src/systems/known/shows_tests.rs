@@ -15,7 +15,7 @@ const WRITE_SKEW: &str = "https://jepsen.io/analyses/postgresql-12.3";
 const ETCD: &str = "etcd 3.4.23";
 const POSTGRES: &str = "postgres (postgres (PostgreSQL) 12.3)";
 
-/// A bug that affects every release.
+/// Builds a known bug that affects every release.
 fn bug(source: &str, shows: &[&str]) -> KnownBug {
     KnownBug {
         about: String::new(),
@@ -27,7 +27,8 @@ fn bug(source: &str, shows: &[&str]) -> KnownBug {
     }
 }
 
-/// The phrases as they were released. Users have copies of them, so do not update this list.
+/// Returns the bugs with their released phrases. Users have copies of those, so do not update this
+/// list.
 fn released() -> Vec<KnownBug> {
     vec![
         bug(DUPLICATE, &["twice within one opening"]),
@@ -37,7 +38,7 @@ fn released() -> Vec<KnownBug> {
     ]
 }
 
-/// The bugs with phrases in the current templates.
+/// Returns the bugs in the current templates that have `shows` phrases.
 fn current() -> Vec<KnownBug> {
     [include_str!("../templates/etcd.toml"), include_str!("../templates/postgres.toml")]
         .into_iter()
@@ -46,7 +47,7 @@ fn current() -> Vec<KnownBug> {
         .collect()
 }
 
-/// The sources of the bugs that a violation message selects.
+/// Returns the references of the known bugs that match a violation message.
 fn selected(known: &[KnownBug], system: &str, message: &str) -> Vec<String> {
     let ran = Ran { system: system.into(), nodes: 1, verdict: message.into(), ..Ran::default() };
     explanations(known, &ran).into_iter().map(|found| found.reference).collect()
@@ -61,13 +62,14 @@ fn violations(history: &str) -> String {
     safety.map(|finding| finding.message.as_str()).collect::<Vec<_>>().join("; ")
 }
 
-/// A history from its header and the fields of its events, which are 10 ns apart.
+/// Builds a history from its header and the JSON fields of its events, which are 10 ns apart.
 fn history(header: &str, events: impl IntoIterator<Item = String>) -> String {
     let timed = (1..).zip(events).map(|(n, fields)| format!("{{\"time\":{n}0,{fields}}}\n"));
     std::iter::once(format!("{header}\n")).chain(timed).collect()
 }
 
-/// One client writes, deletes and writes `k` at revisions 1 to 3. Then a feed delivers `items`.
+/// Builds a history in which a client writes, deletes and writes `k` at revisions 1 to 3, and a
+/// change feed then delivers `items`.
 fn feed(items: &[&str]) -> String {
     let of_feed = |fields: &str| format!(r#""type":"feed","process":"w",{fields}"#);
     let opened = [r#""f":"watch""#, r#""opened":{"revision":0}"#].map(of_feed);
@@ -80,7 +82,7 @@ fn feed(items: &[&str]) -> String {
     history(r#"{"squall_history":1}"#, opened.into_iter().chain(writes).chain(items))
 }
 
-/// Concurrent transactions on a store that claims to be serializable.
+/// Builds a history of concurrent transactions on a store that claims serializability.
 fn transactions(all: &[&str]) -> String {
     let events = ["invoke", "ok"].into_iter().flat_map(|kind| {
         all.iter().enumerate().map(move |(process, steps)| {

@@ -1,6 +1,6 @@
-//! The process beside a node: passes its messages on over TCP.
+//! The bridge process that runs a Maelstrom node and forwards its messages over TCP.
 //!
-//! A message to a node that is not reached is lost, as on any network; the node has to send it again.
+//! A message to an unreachable node is dropped, as on any network; the sender has to retransmit it.
 
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Write};
@@ -18,16 +18,16 @@ use super::Message;
 use super::client::SetKind;
 use super::services::{Services, is_service};
 
-/// How long a connection to another node may take, and a message on its way into it.
+/// Timeout for connecting to another node, and for each write to it.
 const PEER_BOUND: Duration = Duration::from_millis(500);
 
-/// Messages that may wait for another node; more are lost.
+/// Capacity of the send queue for each peer; further messages are dropped.
 const WAITING_MAX: usize = 10_000;
 
-/// Runs a node's program until it ends, and returns its exit status.
+/// Runs a node's program until it exits, and returns its exit status.
 ///
 /// # Errors
-/// If it does not start, or does not answer what Maelstrom says first.
+/// If the program cannot start or does not acknowledge the initialisation messages.
 pub(crate) fn run(program: &[String], port: u16, set: SetKind) -> Result<i32> {
     let named = |name: &str| {
         std::env::var(name).with_context(|| {
@@ -76,11 +76,10 @@ pub(crate) fn run(program: &[String], port: u16, set: SetKind) -> Result<i32> {
     Ok(child.wait()?.code().unwrap_or(1))
 }
 
-/// What Maelstrom tells a node before any client asks: `init`, and in the exercise `broadcast` the
-/// neighbours of each node (`setup!` and `topology!` in `workload/broadcast.clj`).
+/// Returns the messages that Maelstrom sends before any client request: `init`, and for the
+/// `broadcast` workload `topology` (`setup!` and `topology!` in `workload/broadcast.clj`).
 ///
-/// Here all others are neighbours. A node need not reach the last one by way of others, which may be
-/// down.
+/// The topology is a full mesh, so that no node depends on intermediate nodes that may be down.
 fn first_words(me: &str, nodes: &[String], set: SetKind) -> Vec<Value> {
     let init = json!({ "type": "init", "msg_id": 1, "node_id": me, "node_ids": nodes });
     let others = |node: &String| nodes.iter().filter(|other| *other != node).collect::<Vec<_>>();
@@ -92,7 +91,8 @@ fn first_words(me: &str, nodes: &[String], set: SetKind) -> Vec<Value> {
     }
 }
 
-/// Tells a node something and waits until it has agreed. Returns what it sent to others meanwhile.
+/// Sends an initialisation message and waits for the node's acknowledgement. Returns the messages
+/// that the node sent to others in the meantime.
 fn greet(
     input: &mut impl Write,
     lines: &mut impl Iterator<Item = std::io::Result<String>>,
@@ -134,17 +134,17 @@ fn lock<T>(what: &Mutex<T>) -> MutexGuard<'_, T> {
 
 struct Bridge {
     me: String,
-    /// Beside it are the services.
+    /// Name of the node whose bridge hosts the services.
     first: String,
     input: Mutex<ChildStdin>,
     peers: HashMap<String, SyncSender<String>>,
-    /// By which connection each client asked last.
+    /// The connection on which each client last sent a request.
     clients: Mutex<HashMap<String, TcpStream>>,
     services: Option<Mutex<Services>>,
 }
 
 impl Bridge {
-    /// Brings a message to where it belongs.
+    /// Delivers a message to the local node, a peer, a client or a service.
     fn send(&self, message: &Message) -> Result<()> {
         let dest = message.dest.as_str();
         if dest == self.me {
@@ -152,11 +152,11 @@ impl Bridge {
                 .write_all(message.line().as_bytes())
                 .context("the node has exited")?;
         } else if let Some(peer) = self.peers.get(dest) {
-            // Full: lost.
+            // Drop the message if the queue is full.
             let _ = peer.try_send(message.line());
         } else if !is_service(dest) {
             if let Some(client) = lock(&self.clients).get_mut(dest) {
-                // Gone: nobody waits for it.
+                // Ignore errors: a disconnected client no longer waits for the reply.
                 let _ = client.write_all(message.line().as_bytes());
             }
         } else if let Some(services) = &self.services {
@@ -168,7 +168,7 @@ impl Bridge {
         Ok(())
     }
 
-    /// Takes what comes over one connection, until it ends.
+    /// Routes the messages that arrive on one connection, until it closes.
     fn take(&self, stream: &TcpStream) -> Result<()> {
         stream.set_nodelay(true)?;
         for line in BufReader::new(stream).lines() {
@@ -188,14 +188,14 @@ fn listen(bridge: &Arc<Bridge>, listener: TcpListener) {
         for stream in listener.incoming().flatten() {
             let bridge = Arc::clone(&bridge);
             thread::spawn(move || {
-                // A connection that breaks is the network's matter.
+                // Broken connections are expected under network faults.
                 let _ = bridge.take(&stream);
             });
         }
     });
 }
 
-/// Starts the sender to another node.
+/// Starts the thread that sends to `node`, and returns the node's name and send queue.
 fn peer(node: &str, port: u16) -> (String, SyncSender<String>) {
     let (sender, lines) = sync_channel(WAITING_MAX);
     let name = node.to_owned();
@@ -218,7 +218,7 @@ fn send_all(node: &str, port: u16, lines: &Receiver<String>) {
     }
 }
 
-/// Connects to the process beside a node.
+/// Connects to the bridge of `node`.
 pub(super) fn connect(node: &str, port: u16, bound: Duration) -> std::io::Result<TcpStream> {
     let unknown = || std::io::Error::other(format!("{node} does not resolve to any address"));
     let address = (node, port).to_socket_addrs()?.next().ok_or_else(unknown)?;

@@ -1,7 +1,7 @@
-//! Squall's operations as messages to a node: a client program of a cluster file.
+//! A client program for cluster files that translates Squall's operations into Maelstrom messages.
 //!
-//! Maelstrom's keys and elements are numbers. A key `k3` becomes 6 and `s3` 7. An exercise has one set
-//! only, so each element carries the number of its key.
+//! Maelstrom's keys and elements are numbers, so key `k3` becomes 6 and `s3` becomes 7. Its set
+//! workloads have only one set, so each element also encodes the number of its key.
 
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Write};
@@ -14,12 +14,12 @@ use serde_json::{Value, json};
 use super::Message;
 use super::bridge::connect;
 
-/// How many keys the elements of one set can tell apart.
+/// Number of distinct keys that can be encoded in a set element.
 const KEYS: u64 = 1 << 16;
 
-/// Codes of errors that say for certain that nothing happened, as Maelstrom's `doc/protocol.md` lists
-/// them. Its client takes every other code for indefinite, those from 1000 on, too, which exercises
-/// choose by themselves (`throw-errors!` in `client.clj`).
+/// Error codes that mean the request had no effect, from Maelstrom's `doc/protocol.md`. Maelstrom's
+/// client treats all others as indefinite, including user-defined codes from 1000 up
+/// (`throw-errors!` in `client.clj`).
 const DEFINITE_CODES: [u64; 9] = [1, 10, 11, 12, 14, 20, 21, 22, 30];
 
 /// The Maelstrom workload whose messages are used for set operations
@@ -33,7 +33,7 @@ pub(crate) enum SetKind {
     Broadcast,
 }
 
-/// Answers operations from standard input until it ends, each by a line that `print` gets.
+/// Executes operations from standard input until EOF, passing each response line to `print`.
 pub(crate) fn run(port: u16, set: SetKind, print: impl Fn(&str)) -> Result<()> {
     let mut client = Client { port, set, connections: HashMap::new(), asked: 0 };
     for line in std::io::stdin().lock().lines() {
@@ -52,16 +52,16 @@ struct Client {
     asked: u64,
 }
 
-/// Why there is no answer.
+/// The reason why a request got no reply.
 enum Silence {
-    /// Nothing was sent.
+    /// The connection failed, so the request was never sent.
     Unreached(String),
-    /// It may have arrived.
+    /// The request may have reached the node.
     Lost(String),
 }
 
 impl Client {
-    /// The outcome of an operation, as a client program says it.
+    /// Executes an operation and returns its outcome in the client program protocol.
     fn answer(&mut self, operation: &Value) -> Value {
         let Some(request) = request(operation, self.set) else {
             return json!({ "failed": "Maelstrom's workloads do not have this operation" });
@@ -103,7 +103,7 @@ impl Client {
             let reply: Message = serde_json::from_str(&line).map_err(|error| {
                 Silence::Lost(format!("the response is not a Maelstrom message: {error}"))
             })?;
-            // An earlier question may have been given up.
+            // Skip late replies to abandoned requests.
             if reply.body["in_reply_to"] == self.asked {
                 return Ok(reply.body);
             }
@@ -111,7 +111,8 @@ impl Client {
     }
 }
 
-/// The number of a key: `k3` is 6, `s3` is 7. Other names, which trials use, come from the other end.
+/// Maps a key to a number: `k3` is 6, `s3` is 7. Other names, which smoke tests use, are hashed to
+/// the top of the key space.
 fn number(key: &str) -> u64 {
     let digits = |kind: &str| key.strip_prefix(kind)?.parse::<u64>().ok();
     match (digits("k"), digits("s")) {
@@ -121,7 +122,7 @@ fn number(key: &str) -> u64 {
     }
 }
 
-/// What the node is asked; `None` for what exercises do not have.
+/// Builds the Maelstrom request body; `None` if its workloads lack this operation.
 fn request(operation: &Value, set: SetKind) -> Option<Value> {
     let (f, value) = (operation["f"].as_str()?, &operation["value"]);
     if f == "txn" {
@@ -146,7 +147,7 @@ fn request(operation: &Value, set: SetKind) -> Option<Value> {
     })
 }
 
-/// What the node's answer says of an operation.
+/// Converts the node's reply into a response of the client program protocol.
 fn outcome(operation: &Value, reply: &Value, set: SetKind) -> Value {
     let f = operation["f"].as_str().unwrap_or_default();
     if reply["type"] == "error" {
@@ -172,7 +173,7 @@ fn outcome(operation: &Value, reply: &Value, set: SetKind) -> Value {
     }
 }
 
-/// The steps of an answer under the names of the keys that were asked for.
+/// Combines the functions and key names in `requested` with the values in `answered`.
 fn renamed(asked: &Value, answered: &Value) -> Value {
     let pairs =
         asked.as_array().into_iter().flatten().zip(answered.as_array().into_iter().flatten());
@@ -198,7 +199,7 @@ mod tests {
         let add = asked(r#"{"f":"add","type":"set","key":"s2","value":9}"#);
         let body = request(&add, SetKind::Broadcast).unwrap();
         assert_eq!(body["type"], "broadcast");
-        // Elements of other keys are none of this set.
+        // Elements that belong to other keys must be filtered out.
         let reply = json!({ "type": "read_ok", "messages": [body["message"], 3 * KEYS + 4] });
         let read = asked(r#"{"f":"read","type":"set","key":"s2"}"#);
         assert_eq!(outcome(&read, &reply, SetKind::Broadcast), json!({ "ok": [9] }));

@@ -1,8 +1,8 @@
-//! Nodes of the Maelstrom exercises on a real network.
+//! Runs nodes written for Maelstrom's exercises on a real network.
 //!
-//! Such a node reads messages as lines of JSON and writes messages. Maelstrom's own network is a
-//! program that passes the lines on. Here each node has a process beside it that sends them over TCP,
-//! so that all of Squall's faults hit them:
+//! Such a node reads and writes messages as JSON lines, which Maelstrom routes in a simulated
+//! network. Here each node has a bridge process that sends the lines over TCP, so that all of
+//! Squall's faults apply to them:
 //!
 //! ```text
 //! client ──TCP──► squall maelstrom ──stdin──► node
@@ -10,8 +10,8 @@
 //!                     └─TCP──┴─ the same beside the other nodes
 //! ```
 //!
-//! [`bridge`] is that process, [`services`] the stores that exercises may use, and [`client`] asks for
-//! Squall's operations.
+//! [`bridge`] is that process, [`services`] implements the stores that exercises may use, and
+//! [`client`] translates Squall's operations into Maelstrom messages.
 
 pub(crate) mod bridge;
 pub(crate) mod client;
@@ -22,14 +22,14 @@ use serde_json::{Value, json};
 
 use crate::codec;
 
-/// Where the processes beside the nodes listen, unless the cluster file says otherwise.
+/// The port that the bridges listen on, unless the cluster file sets another.
 pub(crate) const PORT: u16 = 4000;
 
-/// The variable that tells the process beside a node how clients call the set.
+/// Environment variable that tells a bridge which set workload the clients use.
 pub(crate) const SET: &str = "SQUALL_MAELSTROM_SET";
 
-/// What [`SET`] is for the nodes of a cluster file, by the line of its `client`: the exercise is named
-/// there alone, and nodes must know it, too.
+/// Derives the value of [`SET_VARIABLE`] from a cluster file's `client` command. Only that command
+/// names the workload, but the nodes need to know it too.
 pub(crate) fn set_of(client: &str) -> Option<&'static str> {
     let words: Vec<&str> = client.split_whitespace().collect();
     let is_ours = words.contains(&"maelstrom") && words.contains(&"--client");
@@ -38,7 +38,7 @@ pub(crate) fn set_of(client: &str) -> Option<&'static str> {
     (is_ours && is_broadcast).then_some("broadcast")
 }
 
-/// A message as the exercises have it.
+/// A message in the Maelstrom protocol.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct Message {
     src: String,
@@ -47,7 +47,7 @@ struct Message {
 }
 
 impl Message {
-    /// The answer to a message, from whom it was sent to.
+    /// Builds the reply to this message, with source and destination swapped.
     fn answer(&self, mut body: Value) -> Message {
         body["in_reply_to"] = self.body["msg_id"].clone();
         Message { src: self.dest.clone(), dest: self.src.clone(), body }
@@ -59,7 +59,7 @@ impl Message {
     }
 }
 
-/// An error with its code, of which some say for certain that nothing happened.
+/// Builds the body of a Maelstrom error. Some codes mean that the request had no effect.
 fn error(code: u64, text: &str) -> Value {
     json!({ "type": "error", "code": code, "text": text })
 }

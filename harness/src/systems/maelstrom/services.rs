@@ -1,7 +1,7 @@
-//! The stores that Maelstrom gives to its nodes: `lin-kv`, `seq-kv`, `lww-kv` and `lin-tso`.
+//! The services that Maelstrom offers its nodes: `lin-kv`, `seq-kv`, `lww-kv` and `lin-tso`.
 //!
-//! They live beside the first node, and keep every change in its folder. The weaker ones promise less
-//! than the first, so all are as good as that.
+//! They run in the first node's bridge and persist every change in that node's directory. All are
+//! linearizable, which also satisfies the weaker guarantees of `seq-kv` and `lww-kv`.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -13,10 +13,9 @@ use serde_json::{Value, json};
 use super::error;
 use crate::codec;
 
-/// Where changes are kept, in the node's folder.
+/// The services' write-ahead log, in the node's directory.
 const LOG: &str = "maelstrom-services.jsonl";
 
-/// Their names.
 const NAMES: [&str; 4] = ["lin-kv", "seq-kv", "lww-kv", "lin-tso"];
 
 pub(super) fn is_service(name: &str) -> bool {
@@ -24,17 +23,17 @@ pub(super) fn is_service(name: &str) -> bool {
 }
 
 pub(super) struct Services {
-    /// By service and key, as JSON text.
+    /// Stored values, keyed by the service name and the key's JSON text.
     held: HashMap<String, Value>,
     log: File,
 }
 
 impl Services {
-    /// With what was kept before the last kill.
+    /// Opens the log and replays it to restore the state from before the last kill.
     pub(super) fn open() -> Result<Services> {
         let mut held = HashMap::new();
         if let Ok(file) = File::open(LOG) {
-            // The last line may have been cut.
+            // Skip unparsable lines: a crash may have truncated the last one.
             for line in BufReader::new(file).lines().map_while(Result::ok) {
                 if let Ok((key, value)) = serde_json::from_str::<(String, Value)>(&line) {
                     held.insert(key, value);
@@ -48,7 +47,7 @@ impl Services {
         })
     }
 
-    /// The answer of a service to a request.
+    /// Handles a request to `service` and returns the reply body.
     pub(super) fn ask(&mut self, service: &str, body: &Value) -> Result<Value> {
         let place = format!("{service} {}", body["key"]);
         let held = self.held.get(&place);

@@ -1,4 +1,5 @@
-//! One client of one member: its connection, its session, and what it makes of a reply or of none.
+//! The client of the built-in Raft store: manages its connection and session, and maps replies and
+//! errors to outcomes.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -12,7 +13,7 @@ use super::super::wire::{Connection, Note, Reply, Request, WireError};
 use super::exchange::{SESSION_EXPIRED, conclude, error_note, with_request};
 use crate::client::Session;
 
-/// One client of one member.
+/// A client bound to one node of the built-in Raft store.
 pub(super) struct RaftClient {
     pub(super) node: String,
     pub(super) address: SocketAddr,
@@ -22,8 +23,8 @@ pub(super) struct RaftClient {
 }
 
 impl RaftClient {
-    /// The session for this command; opens one if the client has none. Opening changes nothing of
-    /// the objects under test, so it happens before the operation is invoked.
+    /// Returns the session ID for this command, opening a session if necessary. Opening one does
+    /// not affect the objects under test, so it happens before the operation is invoked.
     async fn session(&mut self, stamp: Stamp, deadline: Duration) -> Result<u64, ErrorNote> {
         let is_open = self.session.lock().expect("no holder of this lock panics").is_open();
         if !is_open {
@@ -42,7 +43,7 @@ impl RaftClient {
             Ok(Ok(Reply::Session { id })) => Ok(id),
             Ok(Ok(Reply::Failed(note) | Reply::Unknown(note))) => Err(error_note(note)),
             other => {
-                // Half of a reply may be on its way.
+                // A partial reply may be in flight, so the connection cannot be reused.
                 self.connection = None;
                 Err(ErrorNote::new(
                     "unreachable",
@@ -52,7 +53,7 @@ impl RaftClient {
         }
     }
 
-    /// Connects, and encodes the request.
+    /// Connects if necessary and encodes the request, opening a session first for a write.
     async fn encode(
         &mut self,
         asked: &Asked,
@@ -70,18 +71,18 @@ impl RaftClient {
         };
         let connection =
             self.connection.as_mut().expect("connected above, and a session keeps the connection");
-        // The node is told to give up a tenth earlier than we do: a definite failure that arrives
-        // in time is worth more to the judge than an outcome that nobody knows.
+        // Give the node 90 % of the deadline: a definite failure that arrives in time helps the
+        // checker more than an indeterminate outcome.
         with_request(asked, |request| {
             connection.encode(request, stamp, session, deadline * 9 / 10);
         });
         Ok(())
     }
 
-    /// Sends what was encoded.
+    /// Sends the prepared request and waits for the reply.
     ///
     /// # Errors
-    /// The note of an outcome that nobody knows.
+    /// If the outcome is indeterminate.
     async fn exchange(&mut self) -> Result<Reply, ErrorNote> {
         let Some(connection) = &mut self.connection else {
             return Ok(Reply::Failed(Note {

@@ -1,4 +1,4 @@
-//! What a client of the Raft store sends for an operation, and what it makes of the reply.
+//! Translates between workload operations and the Raft store's requests and replies.
 
 use squall_workloads::{
     Argument, Ended, ErrorNote, Function, Micro, OVERDRAWN, Operation, Outcome, Request as Asked,
@@ -8,13 +8,13 @@ use squall_workloads::{
 use super::super::transaction::{element, elements, seen};
 use super::super::wire::{Note, Part, Reply, Request};
 
-/// The kind of answer to a command whose session the log has closed.
+/// The error kind for a command whose client session has expired.
 pub(crate) const SESSION_EXPIRED: &str = "session-expired";
 
-/// One increment: a counter is as high as its text is long.
+/// The string that an increment appends; a counter's value is the length of its string.
 const INCREMENT: &str = "+";
 
-/// Hands the message for a request to `send`.
+/// Builds the wire request for a workload request and passes it to `send`.
 pub(crate) fn with_request(asked: &Asked, send: impl FnOnce(&Request<'_>)) {
     match asked {
         Asked::Operation(operation) => with_operation(operation, send),
@@ -22,7 +22,7 @@ pub(crate) fn with_request(asked: &Asked, send: impl FnOnce(&Request<'_>)) {
     }
 }
 
-/// What a reply says of a request.
+/// Converts the store's reply into the request's outcome and read values.
 pub(crate) fn conclude(asked: &Asked, reply: Reply) -> Ended {
     match asked {
         Asked::Operation(operation) => (conclude_operation(operation, reply), Vec::new()),
@@ -30,7 +30,7 @@ pub(crate) fn conclude(asked: &Asked, reply: Reply) -> Ended {
     }
 }
 
-/// Counters and sets are texts that only grow, by appending.
+/// Passes the wire request for `operation` to `send`. Counters and sets are append-only strings.
 fn with_operation(operation: &Operation, send: impl FnOnce(&Request<'_>)) {
     let key = &*operation.key;
     match (operation.f, operation.argument) {
@@ -77,7 +77,7 @@ pub(crate) fn error_note(note: Note) -> ErrorNote {
     ErrorNote { leader: note.leader, ..ErrorNote::new(note.kind, note.message) }
 }
 
-/// How many increments a text holds.
+/// Decodes a counter's string as the number of increments in it.
 fn count(text: &str) -> Seen {
     let others = text.replace(INCREMENT, "");
     match i64::try_from(text.len()) {

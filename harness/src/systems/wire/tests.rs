@@ -1,4 +1,4 @@
-//! Our reader and writer against the golden frames of the nodes.
+//! Tests of the harness's frame encoder and decoder against the node crate's golden frames.
 
 use super::*;
 
@@ -57,7 +57,7 @@ fn writes_requests_as_the_nodes_golden_frames_have_them() {
         let ours: Value = serde_json::from_slice(&written[4..]).expect("we write JSON");
         let mut theirs: Value =
             serde_json::from_str(&named(&frames, name).payload).expect("golden payloads are JSON");
-        // We keep no Lamport clock, and the member may be left out.
+        // The harness has no Lamport clock, and the field is optional.
         theirs["header"].as_object_mut().expect("a header is an object").remove("lamport");
         assert_eq!(ours, theirs, "{name}");
     }

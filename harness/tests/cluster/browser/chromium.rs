@@ -1,5 +1,5 @@
-//! One Chromium with one page, spoken to over two pipes: its DevTools protocol, one JSON message
-//! ended by a zero byte, which needs no socket.
+//! Drives headless Chromium with the DevTools protocol. Messages are NUL-terminated JSON on two
+//! pipes, so no socket is needed.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -8,14 +8,14 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value, json};
 
-/// One browser with one page.
+/// A headless Chromium process with a single page.
 pub(super) struct Browser {
     child: Child,
     out: File,
     messages: BufReader<File>,
     session: Value,
     next_id: u64,
-    /// What the page complained of.
+    /// Uncaught exceptions, console output and log entries of the page.
     pub(super) complaints: Vec<String>,
 }
 
@@ -39,7 +39,7 @@ impl Browser {
             .stderr(Stdio::null())
             .spawn()
             .expect("a shell can be started");
-        // Each opens when the other side does, in the shell's order.
+        // Opening a FIFO blocks until its other end is opened, so the order must match the shell's.
         let out = File::options().write(true).open(to).expect("the pipe to the browser opens");
         let messages = BufReader::new(File::open(from).expect("the pipe from the browser opens"));
         let mut browser = Browser {
@@ -62,7 +62,7 @@ impl Browser {
         browser
     }
 
-    /// The next message. A browser that ends, ends the test.
+    /// Reads the next DevTools message and records console output. Panics if Chromium has exited.
     fn receive(&mut self) -> Value {
         let mut bytes = Vec::new();
         self.messages.read_until(0, &mut bytes).expect("the browser can be read from");
@@ -101,7 +101,7 @@ impl Browser {
         }
     }
 
-    /// Opens a page: its file, and a part of it or nothing.
+    /// Opens `page` with this window width and colour scheme, and waits for the load event.
     pub(super) fn load(&mut self, page: &Path, width: u64, scheme: &str) {
         let features = json!([{"name": "prefers-color-scheme", "value": scheme}]);
         self.call("Emulation.setEmulatedMedia", json!({"features": features}));
@@ -113,7 +113,7 @@ impl Browser {
         while self.receive()["method"] != "Page.loadEventFired" {}
     }
 
-    /// Asks until the answer is not null: what a page does by itself takes its time.
+    /// Polls `expression` until its value is not null, for up to 60 s.
     pub(super) fn wait_for(&mut self, expression: &str) -> Value {
         let began = std::time::Instant::now();
         loop {
@@ -126,7 +126,7 @@ impl Browser {
         }
     }
 
-    /// Presses a key that writes this character, or has this name.
+    /// Presses and releases `key`, which is a character or a key name.
     pub(super) fn press(&mut self, key: &str) {
         for kind in ["keyDown", "keyUp"] {
             self.call("Input.dispatchKeyEvent", json!({"type": kind, "key": key}));
@@ -155,7 +155,7 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // Errors are ignored because Chromium may already have exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

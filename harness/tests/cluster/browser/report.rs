@@ -1,4 +1,5 @@
-//! `report.html`: a walk by keyboard, links, hostile text, damage, paper, and no script at all.
+//! Browser tests of `report.html`: keyboard and link navigation, hostile text, corrupt data,
+//! printing, and disabled scripts.
 
 use std::path::{Path, PathBuf};
 
@@ -8,7 +9,7 @@ use super::chromium::Browser;
 use super::{HOSTILE, WIDTHS};
 use crate::common::{Squall, exit_code, installed};
 
-/// A run whose every name is this text, with a stale read under a partition.
+/// Builds a history with a stale read during a partition, using `name` for names, keys and values.
 fn run_of(name: &str) -> String {
     let header = json!({
         "squall_history": 1, "run": name, "seed": 7, "system": name, "nodes": [name, "n2"],
@@ -53,7 +54,7 @@ fn page(squall: &Squall, name: &str, text: &str) -> PathBuf {
     page
 }
 
-/// The page with some of it replaced.
+/// Saves a copy of `page` as `name`, modified by `change`.
 fn changed(page: &Path, name: &str, change: impl FnOnce(String) -> String) -> PathBuf {
     let text = std::fs::read_to_string(page).expect("the page can be read");
     let path = page.with_file_name(name);
@@ -120,7 +121,7 @@ fn hostile_text_in_a_report_stays_text() {
     assert!(text.contains("<img src=x onerror="), "{text}");
     assert!(!text.contains(['\u{202e}', '\u{200b}', '\u{1b}', '\u{0}']), "{text}");
     assert_eq!(browser.complaints, Vec::<String>::new(), "the console is empty");
-    // The same text as markup: the policy stands behind the escaping.
+    // Injects the same text unescaped, to test the Content Security Policy as a second defence.
     let hole = changed(&page, "hole.html", |text| {
         text.replace(
             "<main>",

@@ -1,10 +1,9 @@
-//! Programs that only start others (a script, `env`, an init): they are followed until the real one
-//! runs, and then nobody is traced any more.
+//! Traces launchers (scripts, `env`, an init process) until they exec the real program.
 //!
-//! A redirect ends with an exec, as all memory does. So a process that runs a script or a launcher
-//! stays traced, and so do the children it makes; whatever they exec gets the redirect, and is let
-//! go if it is a program of its own. A process in a stop by signal stays in it (`PTRACE_LISTEN`),
-//! or a pause would not reach who is followed.
+//! An exec discards the redirect with the rest of memory. A launcher and its children therefore
+//! stay traced: each program they exec gets the redirect, and is detached unless it is a launcher
+//! too. A group-stop is preserved with `PTRACE_LISTEN`, so that pause faults still affect traced
+//! processes.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -22,7 +21,7 @@ use super::install::install;
 use super::raw;
 use crate::{Error, Result};
 
-/// Programs that start what somebody really wants to run.
+/// Programs whose purpose is to start another program.
 const LAUNCHERS: [&str; 21] = [
     "ash",
     "bash",
@@ -50,7 +49,8 @@ const LAUNCHERS: [&str; 21] = [
 /// `PTRACE_EVENT_STOP`, which nix does not name.
 pub(super) const EVENT_STOP: i32 = libc::PTRACE_EVENT_STOP;
 
-/// Who starts nodes hands it every wait status; it lets nobody stand still.
+/// Installs the redirect in programs that launchers exec. It must be given every wait status, or
+/// tracees stay stopped.
 #[derive(Debug)]
 pub struct Follower {
     page: PathBuf,
@@ -61,15 +61,15 @@ impl Follower {
         Follower { page: page.to_owned() }
     }
 
-    /// Lets a process go that stands at its exec stop with the redirect installed, or follows it if
-    /// it is a launcher.
+    /// Detaches from a redirected process at its exec stop, or keeps tracing it if it is a
+    /// launcher.
     pub(super) fn let_go(&self, pid: Pid) -> Result<()> {
         if !is_launcher(pid) {
             return unless_gone(ptrace::detach(pid, None))
                 .map_err(Error::system(format!("detach from process {pid}")));
         }
-        // Traced from its first instruction, it cannot be listened to when it stops (ptrace(2),
-        // group-stop). So it is left in a stop, seized, and continued.
+        // `PTRACE_LISTEN` needs a seized tracee, not one from `PTRACE_TRACEME` (ptrace(2),
+        // group-stop). So detach with SIGSTOP, seize, and continue.
         let seize = || -> nix::Result<()> {
             ptrace::detach(pid, Signal::SIGSTOP)?;
             let options = Options::PTRACE_O_TRACEEXEC
@@ -82,11 +82,11 @@ impl Follower {
         unless_gone(seize()).map_err(Error::system(format!("trace process {pid}")))
     }
 
-    /// Does what a stop of a followed process asks for; every other status is left alone. Wait with
-    /// `__WALL`, as threads are followed too.
+    /// Handles a ptrace stop of a traced process and ignores any other status. Wait with `__WALL`,
+    /// because threads are traced too.
     ///
     /// # Errors
-    /// If the redirect cannot be installed; the process then goes on with the true time.
+    /// If the redirect cannot be installed; the process then continues with the true time.
     pub fn heed(&self, status: &WaitStatus) -> Result<()> {
         let done = match *status {
             WaitStatus::PtraceEvent(pid, _, libc::PTRACE_EVENT_EXEC) => {
@@ -101,7 +101,7 @@ impl Follower {
     }
 
     fn after_exec(&self, pid: Pid) -> Result<()> {
-        // It stands inside execve, which would overwrite the result of whatever it is made to call.
+        // Step out of `execve` first; its return value would overwrite that of an injected call.
         let step = || -> nix::Result<WaitStatus> {
             ptrace::step(pid, None)?;
             waitpid(pid, Some(WaitPidFlag::__WALL))
@@ -126,7 +126,7 @@ impl Follower {
     }
 }
 
-/// A process that was killed meanwhile needs nothing.
+/// Treats `ESRCH` as success: the tracee was killed in the meantime.
 pub(super) fn unless_gone(done: nix::Result<()>) -> nix::Result<()> {
     match done {
         Err(Errno::ESRCH) => Ok(()),
@@ -138,7 +138,7 @@ pub(super) fn is_stop(signal: Signal) -> bool {
     matches!(signal, Signal::SIGSTOP | Signal::SIGTSTP | Signal::SIGTTIN | Signal::SIGTTOU)
 }
 
-/// Whether a process runs a script, or a program of [`LAUNCHERS`].
+/// Returns whether a process runs a script or one of the [`LAUNCHERS`].
 fn is_launcher(pid: Pid) -> bool {
     let program = fs::read_link(format!("/proc/{pid}/exe")).unwrap_or_default();
     let known =
@@ -146,8 +146,8 @@ fn is_launcher(pid: Pid) -> bool {
     known || is_script(pid)
 }
 
-/// Whether what was executed begins with `#!`: the kernel tells its path on the stack of the
-/// process (getauxval(3), `AT_EXECFN`).
+/// Returns whether the executed file starts with `#!`. Its path is read from the process's stack
+/// (getauxval(3), `AT_EXECFN`).
 fn is_script(pid: Pid) -> bool {
     let read = || -> Option<[u8; 2]> {
         let vector = fs::read(format!("/proc/{pid}/auxv")).ok()?;
@@ -155,7 +155,7 @@ fn is_script(pid: Pid) -> bool {
         let memory = File::open(format!("/proc/{pid}/mem")).ok()?;
         let path = text_at(&memory, address)?;
         let path = fs::read_link(format!("/proc/{pid}/cwd")).ok()?.join(path);
-        // Its root may be another one.
+        // The process may have a different root directory.
         let root = PathBuf::from(format!("/proc/{pid}/root"));
         let mut begin = [0; 2];
         File::open(root.join(path.strip_prefix("/").ok()?)).ok()?.read_exact(&mut begin).ok()?;
@@ -164,7 +164,7 @@ fn is_script(pid: Pid) -> bool {
     read() == Some(*b"#!")
 }
 
-/// A value of the auxiliary vector: pairs of 64-bit words.
+/// Looks up an entry in the auxiliary vector, which consists of pairs of 64-bit words.
 fn entry_of(vector: &[u8], kind: u64) -> Option<u64> {
     let words: Vec<u64> = vector
         .chunks_exact(8)
@@ -176,7 +176,7 @@ fn entry_of(vector: &[u8], kind: u64) -> Option<u64> {
 fn text_at(memory: &File, address: u64) -> Option<PathBuf> {
     use std::os::unix::fs::FileExt;
     let mut bytes = vec![0; 4096];
-    // The stack may end before the buffer does.
+    // A short read is fine: the stack may end before the buffer is full.
     let n = memory.read_at(&mut bytes, address).ok()?;
     let end = bytes[..n].iter().position(|byte| *byte == 0)?;
     Some(PathBuf::from(OsStr::from_bytes(&bytes[..end])))

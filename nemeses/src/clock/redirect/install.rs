@@ -1,5 +1,5 @@
-//! The redirect itself: code and page into a process that has not run an instruction of its program
-//! yet, and jumps to the code into its vDSO.
+//! Installs the clock redirect in a process at its exec stop: maps the routine and the clock page,
+//! and writes jumps to the routine into the vDSO.
 
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -12,15 +12,14 @@ use super::vdso::Vdso;
 use crate::Result;
 use crate::clock::page::PAGE_BYTES;
 
-/// Bytes of a jump to anywhere.
+/// Length of the absolute jump that is written into the vDSO.
 const JUMP_BYTES: usize = 16;
 
-/// Redirects the clock of a process that stands at its exec stop. `page` is a path that the process
-/// can open.
+/// Redirects the clock of a process at its exec stop. The process must be able to open `page`.
 ///
-/// The true `gettimeofday` and `time` are not needed any more, as the routine asks `clock_gettime`
-/// alone. So their own code makes room for three jumps, and the symbol of `clock_gettime` is moved
-/// to the second one, inside the vDSO as every value must be (rustix asserts it).
+/// The routine calls only the original `clock_gettime`, so `gettimeofday` and `time` can be
+/// overwritten with three jumps. The `clock_gettime` symbol is pointed at the second jump, because
+/// symbol values must lie inside the vDSO (rustix asserts this).
 pub(super) fn install(pid: Pid, page: &Path) -> Result<()> {
     let vdso = Vdso::read(pid.as_raw())?;
     let original = vdso.base + vdso.function("clock_gettime", 1)?.value;
@@ -42,16 +41,15 @@ pub(super) fn install(pid: Pid, page: &Path) -> Result<()> {
     remote.give_signals()
 }
 
-/// `endbr64; movabs rax, address; jmp rax`: no function of the vDSO takes an argument in rax, and
-/// all may spoil it.
+/// Encodes `endbr64; movabs rax, address; jmp rax`. No vDSO function takes an argument in rax, and
+/// all may clobber it.
 fn jump(address: u64) -> [u8; JUMP_BYTES] {
     let mut bytes = [0xf3, 0x0f, 0x1e, 0xfa, 0x48, 0xb8, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xe0];
     bytes[6..14].copy_from_slice(&address.to_le_bytes());
     bytes
 }
 
-/// Two pages: the parameters, which are the file's, and above them one for the code. Returns where
-/// they are.
+/// Maps the clock page, followed by a page for the code, into the tracee; returns the base address.
 fn map(remote: &mut Remote, page: &Path) -> Result<u64> {
     const NO_FILE: u64 = u64::MAX;
     let (read, run) = (libc::PROT_READ as u64, libc::PROT_EXEC as u64);
@@ -60,7 +58,7 @@ fn map(remote: &mut Remote, page: &Path) -> Result<u64> {
     let anonymous = libc::MAP_ANONYMOUS as u64;
     let both = [0, 2 * PAGE_BYTES, read | run, private | anonymous, NO_FILE, 0];
     let base = remote.call("map memory", libc::SYS_mmap, both)?;
-    // The lower page holds the path until the file covers it.
+    // Use the lower page as a buffer for the path until the file is mapped over it.
     let mut path = page.as_os_str().as_bytes().to_vec();
     path.push(0);
     remote.write(base, &path)?;

@@ -1,12 +1,12 @@
-//! The redirect of a process's clock on x86-64.
+//! Redirects a process's wall clock on x86-64 by patching its vDSO.
 //!
-//! - [`routine`]: the machine code, with its source beside it
-//! - [`vdso`]: what to redirect
-//! - [`remote`]: a stopped process
-//! - [`install`]: all of it together
-//! - [`follow`]: scripts and launchers
-//! - [`past`]: who reads the clock past it
-//! - [`raw`]: what needs unsafe code
+//! - [`routine`]: the injected machine code, next to its assembly source
+//! - [`vdso`]: locates the functions to patch
+//! - [`remote`]: writes memory and makes system calls in a stopped tracee
+//! - [`install`]: applies the patch
+//! - [`follow`]: traces scripts and launchers until they exec the real program
+//! - [`bypass`]: detects clock reads that bypass the redirect
+//! - [`raw`]: the unsafe ptrace calls
 
 mod follow;
 mod install;
@@ -28,21 +28,22 @@ pub use self::follow::Follower;
 pub use self::past::count_past;
 use crate::{Error, Result};
 
-/// Whether clocks can be redirected on this kind of machine.
+/// Checks whether clocks can be redirected on this architecture.
 ///
 /// # Errors
-/// Why not.
+/// Never on x86-64.
 pub fn supported() -> Result<()> {
     Ok(())
 }
 
-/// Starts a command whose wall clock is what `page` says, from its first instruction on; also in
-/// every process that it forks. `start` is how the caller starts processes. The calling thread
-/// becomes the tracer for as long as the command only launches others, and must hand the follower
-/// every status that it waits for.
+/// Starts `command` through `start`, with its wall clock and that of its forks controlled by `page`
+/// from the first instruction.
+///
+/// The calling thread is the tracer for as long as the command is a launcher, and must pass every
+/// wait status to the returned tracer.
 ///
 /// # Errors
-/// If the command cannot be started, or not be redirected; then nothing of it runs.
+/// If the command cannot be started or redirected; none of its code has run then.
 pub fn spawn(
     command: &mut Command,
     page: &Path,
@@ -56,7 +57,7 @@ pub fn spawn(
     match redirect(&child, &follower, page) {
         Ok(()) => Ok((child, follower)),
         Err(error) => {
-            // Better no node than one whose clock is not what the history says.
+            // Do not run a node whose clock would differ from what the history records.
             let _ = child.kill();
             let _ = child.wait();
             Err(error)

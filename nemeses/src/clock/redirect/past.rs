@@ -1,9 +1,9 @@
-//! Who reads the clock past the redirect: the system calls of a node are watched for a moment.
+//! Detects clock reads that bypass the redirect by briefly tracing a node's system calls.
 //!
-//! Every thread of the node is seized and stops at each system call while it is watched, which
-//! makes the node slow but changes nothing else (as `strace -f` does). A call that comes from the
-//! vDSO itself is none: there the kernel has no better clock, and the redirect still sees the
-//! answer. What reads the processor's own counter (`rdtsc`) makes no system call and is not seen.
+//! As with `strace -f`, every thread is seized and stops at each system call, which slows the node
+//! but changes nothing else. Calls made by the vDSO itself do not count: they are its fallback, and
+//! the redirect still adjusts their result. Reads of the CPU's counter (`rdtsc`) make no system
+//! call and go undetected.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -25,21 +25,20 @@ use crate::clock::Past;
 use crate::process_table::processes_of;
 use crate::{Error, Result};
 
-/// Pause when no thread has stopped: short against a round trip of a node.
+/// Sleep when no thread has stopped; short compared with a node's round-trip time.
 const LOOK_PAUSE: Duration = Duration::from_micros(100);
-/// How long threads may take to stop once more at the end; those that do not are let go by the
-/// kernel when the watching thread ends.
+/// Time for threads to stop so that they can be detached. The kernel detaches any others when the
+/// tracing thread exits.
 const PART_BOUND: Duration = Duration::from_millis(500);
 
-/// Watches every process of the node whose pid 1 is `init_pid` for `window`, and counts readings of
-/// the time of day by system call. The node should be made to read its clock meanwhile. Afterwards
-/// it looks who does not have `page` in its memory.
+/// Traces the node whose init process is `init_pid` for `window` and counts wall-clock system
+/// calls, then counts its processes that do not map `page`. The caller should make the node read
+/// its clock meanwhile.
 ///
 /// # Errors
-/// If the node has no processes, or they may not be traced.
+/// If the node has no processes, or tracing them is not permitted.
 pub fn count_past(init_pid: u32, page: &Path, window: Duration) -> Result<Past> {
-    // A thread is the tracer, and waits for no children but its own; its end frees whoever is still
-    // traced.
+    // Trace from a dedicated thread: it waits only for its own tracees, and its exit detaches them.
     let mut past = std::thread::scope(|scope| {
         let watching = scope.spawn(|| Watch::begin(init_pid)?.run(window));
         watching.join().unwrap_or_else(|_| {
@@ -50,13 +49,13 @@ pub fn count_past(init_pid: u32, page: &Path, window: Duration) -> Result<Past> 
     Ok(past)
 }
 
-/// Processes that live and do not have the page in their memory.
+/// Counts the node's live processes that do not map the clock page.
 fn count_unreached(init_pid: u32, page: &Path, past: &mut Past) -> Result<()> {
     let page = fs::metadata(page)
         .map_err(Error::system(format!("inspect the shared clock file {}", page.display())))?;
     for pid in processes_of(init_pid)? {
         let maps = fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default();
-        // One that has just ended has no memory.
+        // A process that has just exited has no mappings.
         if !maps.is_empty() && !maps.lines().any(|line| is_of_file(line, page.dev(), page.ino())) {
             past.n_unreached += 1;
             past.program = program_of(Pid::from_raw(pid.cast_signed())).or(past.program.take());
@@ -65,8 +64,8 @@ fn count_unreached(init_pid: u32, page: &Path, past: &mut Past) -> Result<()> {
     Ok(())
 }
 
-/// Whether a mapping is one of a file: `first-last rwxp offset major:minor inode path`, the
-/// device's numbers in hexadecimal.
+/// Returns whether a line of `/proc/PID/maps` maps the given file. The format is `start-end rwxp
+/// offset major:minor inode path`, with hexadecimal device numbers.
 fn is_of_file(line: &str, device: u64, inode: u64) -> bool {
     let mut fields = line.split_whitespace().skip(3);
     let (Some(numbers), Some(found)) = (fields.next(), fields.next()) else {
@@ -85,7 +84,8 @@ struct Watch {
 impl Watch {
     fn begin(init_pid: u32) -> Result<Watch> {
         let mut watch = Watch::default();
-        // Until nobody new is found: what is seized already starts nobody unseen.
+        // Repeat until no new thread appears; the children of seized threads are traced
+        // automatically.
         loop {
             let before = watch.threads.len();
             for thread in processes_of(init_pid)?.into_iter().flat_map(threads_of) {
@@ -116,7 +116,8 @@ impl Watch {
                 self.threads.insert(thread);
                 Ok(())
             }
-            // Gone meanwhile; or a thread that a seized one has made, which is traced already.
+            // ESRCH: the thread exited. EPERM: it may be a seized thread's child, and already
+            // traced.
             Err(Errno::ESRCH) => Ok(()),
             Err(Errno::EPERM) if is_traced_by_us(thread) => {
                 self.threads.insert(thread);
@@ -135,7 +136,7 @@ impl Watch {
             })?;
         }
         for thread in &self.threads {
-            // It ended, or stands already.
+            // Ignore errors: the thread has exited or is already stopped.
             let _ = ptrace::interrupt(Pid::from_raw(*thread));
         }
         let end = Instant::now() + PART_BOUND;
@@ -148,7 +149,7 @@ impl Watch {
         Ok(self.past)
     }
 
-    /// Takes one stop, if there is one, and lets the thread go on by `go`.
+    /// Handles at most one ptrace stop, and restarts the thread with `resume`.
     fn look(
         &mut self,
         go: impl FnOnce(&mut Watch, Pid, Option<Signal>) -> nix::Result<()>,
@@ -180,8 +181,7 @@ impl Watch {
 
     fn count(&mut self, pid: Pid) {
         let Ok(registers) = ptrace::getregs(pid) else { return };
-        // On its way in, the kernel shows this as the result; the clock calls never have it as
-        // their own.
+        // Count only syscall-entry stops, where rax is `-ENOSYS`. Clock calls never return that.
         if registers.rax.cast_signed() != -i64::from(libc::ENOSYS) {
             return;
         }
@@ -201,7 +201,7 @@ impl Watch {
     }
 }
 
-/// A clock's number: the lower half of the register.
+/// Extracts the clock ID from the low 32 bits of a register.
 fn clock_of(register: u64) -> libc::clockid_t {
     (register & u64::from(u32::MAX)) as libc::clockid_t
 }

@@ -1,4 +1,4 @@
-//! The two things that have no safe form: to ask for being traced between fork and exec, and
+//! The two ptrace operations that need unsafe code: `PTRACE_TRACEME` between fork and exec, and
 //! `PTRACE_LISTEN`.
 
 use std::os::unix::process::CommandExt;
@@ -7,8 +7,7 @@ use std::process::Command;
 use nix::errno::Errno;
 use nix::unistd::Pid;
 
-/// Makes the command's process stop, once, before the first instruction of its program, for the
-/// process that starts it.
+/// Makes the child stop under ptrace before the first instruction of its program.
 #[allow(unsafe_code, reason = "pre_exec: only the child itself can ask to be traced")]
 pub(super) fn stop_at_exec(command: &mut Command) {
     let ask = || nix::sys::ptrace::traceme().map_err(Into::into);
@@ -19,8 +18,8 @@ pub(super) fn stop_at_exec(command: &mut Command) {
     }
 }
 
-/// Lets a tracee stay in a stop by signal, and be continued by a signal, while it is still traced
-/// (ptrace(2)).
+/// Keeps a tracee in its group-stop, from which `SIGCONT` can resume it (`PTRACE_LISTEN`,
+/// ptrace(2)).
 #[allow(unsafe_code, reason = "nix has no PTRACE_LISTEN")]
 pub(super) fn listen(pid: Pid) -> nix::Result<()> {
     // SAFETY: this request reads and writes no memory of ours; address and data are not used.

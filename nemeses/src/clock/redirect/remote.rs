@@ -1,4 +1,4 @@
-//! Another process, stopped by ptrace(2): its memory written, and system calls made in its name.
+//! Writes to the memory of a process stopped by ptrace(2), and injects system calls into it.
 
 use nix::errno::Errno;
 use nix::sys::ptrace;
@@ -8,19 +8,19 @@ use nix::unistd::Pid;
 
 use crate::{Error, Result};
 
-/// Results of system calls from here up are error numbers, negated.
+/// System call results from this value up are negated error numbers.
 const ERRORS_FROM: u64 = (-4095i64).cast_unsigned();
-/// Bytes that ptrace writes at a time.
+/// Number of bytes that one ptrace write transfers.
 const WORD_BYTES: usize = size_of::<libc::c_long>();
-/// The `syscall` instruction.
+/// Length of the `syscall` instruction.
 const SYSCALL_BYTES: u64 = 2;
 
-/// A tracee in a stop. What it was doing is put back after every call.
+/// A stopped ptrace tracee. Its registers are restored after every injected system call.
 pub(super) struct Remote {
     pid: Pid,
-    /// Address of a `syscall` instruction in its memory.
+    /// Address of a `syscall` instruction in the tracee's memory.
     syscall: u64,
-    /// Signals that came meanwhile.
+    /// Signals that arrived during injected calls and must be redelivered.
     held: Vec<Signal>,
 }
 
@@ -29,7 +29,7 @@ impl Remote {
         Remote { pid, syscall, held: Vec::new() }
     }
 
-    /// Makes the process call the kernel; at most six arguments.
+    /// Executes system call `number` in the tracee. `action` describes the call in error messages.
     pub(super) fn call(
         &mut self,
         what: &str,
@@ -42,7 +42,7 @@ impl Remote {
         let mut registers = saved;
         registers.rip = self.syscall;
         registers.rax = number.cast_unsigned();
-        // No call is to be restarted: the kernel would set the program counter back.
+        // Disable system call restart, which would rewind the instruction pointer.
         registers.orig_rax = u64::MAX;
         [registers.rdi, registers.rsi, registers.rdx, registers.r10, registers.r8, registers.r9] =
             arguments;
@@ -58,7 +58,7 @@ impl Remote {
         Ok(result)
     }
 
-    /// One instruction, and no signal on the way: those that come are held.
+    /// Single-steps over the `syscall` instruction, deferring any signals that arrive.
     fn step_over(&mut self) -> Result<(), Errno> {
         loop {
             ptrace::step(self.pid, None)?;
@@ -68,7 +68,7 @@ impl Remote {
                 {
                     return Ok(());
                 }
-                // It stands before the instruction still.
+                // The instruction has not executed yet.
                 WaitStatus::Stopped(_, Signal::SIGTRAP) => {}
                 WaitStatus::Stopped(_, signal) => self.held.push(signal),
                 WaitStatus::Exited(..) | WaitStatus::Signaled(..) => return Err(Errno::ESRCH),
@@ -77,8 +77,8 @@ impl Remote {
         }
     }
 
-    /// Writes its memory, also where it may not write itself; a private mapping then has a page of
-    /// its own.
+    /// Writes to the tracee's memory, even if it is read-only. Private mappings are copied on
+    /// write.
     pub(super) fn write(&self, address: u64, bytes: &[u8]) -> Result<()> {
         let fail = || format!("write to the memory of process {}", self.pid);
         for (number, chunk) in bytes.chunks(WORD_BYTES).enumerate() {
@@ -94,7 +94,7 @@ impl Remote {
         Ok(())
     }
 
-    /// Sends what was held; to be called before the process goes on.
+    /// Sends the deferred signals again. Call this before resuming the process.
     pub(super) fn give_signals(self) -> Result<()> {
         for signal in &self.held {
             kill(self.pid, *signal)

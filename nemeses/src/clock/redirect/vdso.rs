@@ -1,33 +1,32 @@
-//! The vDSO of a process: where it lies, and where its symbols say that their functions are
-//! (vdso(7), elf(5)).
+//! Locates a process's vDSO and parses its symbol table (vdso(7), elf(5)).
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 
 use crate::{Error, Result};
 
-/// More than any kernel's vDSO has.
+/// Maximum number of bytes to read; more than any kernel's vDSO has.
 const BYTES_MAX: u64 = 64 * 1024;
 
 /// The vDSO, read from a process's memory.
 #[derive(Debug)]
 pub(super) struct Vdso {
-    /// Its first address in the process.
+    /// Start address of the vDSO in the process.
     pub(super) base: u64,
     pub(super) symbols: Vec<Symbol>,
-    /// Address of a `syscall` instruction in it.
+    /// Address of a `syscall` instruction in the vDSO.
     pub(super) syscall: u64,
 }
 
-/// A function that the vDSO offers.
+/// A symbol that the vDSO defines.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Symbol {
     pub(super) name: String,
-    /// Address of its entry's value, relative to the base.
+    /// Offset of the symbol's `st_value` field from the vDSO's base.
     pub(super) value_at: u64,
-    /// The value: the function's address relative to the base.
+    /// The symbol's `st_value`: the function's offset from the vDSO's base.
     pub(super) value: u64,
-    /// Bytes of the function.
+    /// Size of the function in bytes.
     pub(super) size: u64,
 }
 
@@ -53,7 +52,7 @@ impl Vdso {
         })
     }
 
-    /// A function of at least `size` bytes, by its name without the prefix.
+    /// Finds a function by its unprefixed name, and checks that it is at least `size` bytes long.
     pub(super) fn function(&self, name: &str, size: u64) -> Result<&Symbol> {
         let symbol = self.symbols.iter().find(|symbol| symbol.plain() == name);
         let symbol = symbol.ok_or_else(|| {
@@ -83,13 +82,13 @@ impl Vdso {
 }
 
 impl Symbol {
-    /// `clock_gettime` for both of its names.
+    /// Returns the name without its `__vdso_` prefix.
     pub(super) fn plain(&self) -> &str {
         self.name.strip_prefix("__vdso_").unwrap_or(&self.name)
     }
 }
 
-/// First and last address of a mapping, by the name at the end of its line.
+/// Returns the start and end address of the mapping called `name` in `/proc/PID/maps`.
 pub(super) fn mapping(maps: &str, name: &str) -> Option<(u64, u64)> {
     let line = maps.lines().find(|line| line.ends_with(name))?;
     let (first, last) = line.split(' ').next()?.split_once('-')?;
@@ -97,7 +96,7 @@ pub(super) fn mapping(maps: &str, name: &str) -> Option<(u64, u64)> {
     (last > first).then_some((first, last))
 }
 
-/// An ELF file's bytes. Its addresses are relative to the base, and the vDSO's are offsets as well.
+/// The bytes of an ELF image. In the vDSO, addresses relative to the base equal file offsets.
 struct Image<'a>(&'a [u8]);
 
 impl Image<'_> {
@@ -124,7 +123,7 @@ impl Image<'_> {
         Some(String::from_utf8_lossy(&rest[..end]).into_owned())
     }
 
-    /// The value of a tag in the dynamic section.
+    /// Returns the value of a tag in the dynamic section.
     fn dynamic(&self, tag: u64) -> Option<u64> {
         const PT_DYNAMIC: u32 = 2;
         let (headers, size, n) =
@@ -139,15 +138,15 @@ impl Image<'_> {
         self.u64(entry + 8)
     }
 
-    /// Every defined symbol.
+    /// Returns all defined symbols in the dynamic symbol table.
     fn symbols(&self) -> Option<Vec<Symbol>> {
         const DT_HASH: u64 = 4;
         const DT_STRTAB: u64 = 5;
         const DT_SYMTAB: u64 = 6;
         const ENTRY_BYTES: u64 = 24;
         let (table, names) = (self.dynamic(DT_SYMTAB)?, self.dynamic(DT_STRTAB)?);
-        // The hash table says how many there are; a vDSO with the GNU one only has its names right
-        // behind its symbols.
+        // `DT_HASH` holds the symbol count. With only a GNU hash table, derive the count from the
+        // string table, which directly follows the symbols.
         let n = match self.dynamic(DT_HASH) {
             Some(hash) => u64::from(self.u32(hash + 4)?),
             None => names.checked_sub(table)? / ENTRY_BYTES,
@@ -203,7 +202,7 @@ mod tests {
         for byte in 0..1000 {
             let mut damaged = image.clone();
             damaged[byte] ^= 0xff;
-            // Whatever it says, it must not panic.
+            // Any result is fine as long as parsing does not panic.
             let _ = Vdso::parse(&damaged, range.0);
         }
         image[4] = 1;

@@ -1,5 +1,5 @@
-//! Operations on bytes, lengths, modes and times: done at once in the store, with what is needed to
-//! take them back.
+//! Operations on file contents, sizes, modes and timestamps. Each is applied to the store at once,
+//! and records what is needed to undo it.
 
 use std::fs::File;
 use std::io;
@@ -13,11 +13,10 @@ use crate::disk::names::{Ino, Step};
 use crate::disk::rules::Rules;
 use crate::disk::unsynced::Unsynced;
 
-/// Bytes of old content of one file from which on it is made durable, as a kernel writes back what
-/// has been dirty for long.
+/// Size of one file's undo data above which the file is flushed, like the kernel's background
+/// writeback.
 const KEPT_BYTES_MAX: usize = 64 << 20;
 
-/// The set-group-ID bit of a mode.
 const SET_GROUP: u16 = 0o2000;
 
 impl Core {
@@ -31,7 +30,7 @@ impl Core {
         opened
     }
 
-    /// Closes one handle.
+    /// Closes one handle of `ino`, and releases the inode's resources if it was the last.
     pub(in crate::disk) fn close(&mut self, ino: Ino) {
         let Some(inode) = self.inodes.get_mut(&ino) else { return };
         inode.open = inode.open.saturating_sub(1);
@@ -46,7 +45,7 @@ impl Core {
         self.forget_unused(ino);
     }
 
-    /// A file's bytes; `None` for what has none.
+    /// Returns the backing file of a regular file; `None` for other kinds of inode.
     pub(in crate::disk) fn bytes(&mut self, ino: Ino) -> io::Result<Option<Arc<File>>> {
         let inode = self.inodes.get_mut(&ino).ok_or_else(|| errno(libc::ENOENT))?;
         if inode.kind != Kind::File {
@@ -100,7 +99,7 @@ impl Core {
         Ok(file)
     }
 
-    /// What a kernel does by itself when too much is dirty: it writes, without being asked.
+    /// Flushes a file without a sync, as the kernel does when too much data is dirty.
     fn write_back(&mut self, ino: Ino) -> io::Result<()> {
         if self.rules == Rules::Ext4Ordered {
             self.commit_journal()?;
@@ -116,7 +115,7 @@ impl Core {
         Ok(())
     }
 
-    /// Gives a file another length.
+    /// Truncates or extends a file to `to` bytes.
     pub(in crate::disk) fn resize(&mut self, ino: Ino, to: u64) -> io::Result<()> {
         let file = self.bytes(ino)?.ok_or_else(|| errno(libc::EINVAL))?;
         let from = self.inode(ino)?.length;
@@ -137,7 +136,7 @@ impl Core {
         Ok(())
     }
 
-    /// `fallocate(2)`: room, zeros or holes.
+    /// Implements `fallocate(2)`: preallocation, zeroing a range, or punching a hole.
     pub(in crate::disk) fn allocate(
         &mut self,
         ino: Ino,
@@ -185,8 +184,8 @@ impl Core {
         Ok(())
     }
 
-    /// Gives a new inode to whoever made it. In a folder with the set-group-ID bit it gets the folder's
-    /// group, and a folder the bit as well (inode(7)).
+    /// Sets the owner of a new inode. In a set-group-ID directory it inherits the directory's
+    /// group, and a subdirectory inherits the bit too (inode(7)).
     pub(in crate::disk) fn give(&mut self, ino: Ino, dir: Ino, owner: Owner) -> io::Result<()> {
         let above = self.inode(dir)?;
         let group = (above.mode & SET_GROUP != 0).then_some(above.owner.gid);
@@ -198,7 +197,7 @@ impl Core {
         Ok(())
     }
 
-    /// Sets the owners that are given. Like times, they are no part of what a power cut decides.
+    /// Changes the user or group ID, where given. A power cut does not revert ownership.
     pub(in crate::disk) fn set_owner(
         &mut self,
         ino: Ino,
@@ -210,7 +209,8 @@ impl Core {
         Ok(())
     }
 
-    /// Sets the times that are given; they are no part of what a power cut decides.
+    /// Changes the access or modification time, where given. A power cut does not revert
+    /// timestamps.
     pub(in crate::disk) fn set_times(
         &mut self,
         ino: Ino,
@@ -226,7 +226,7 @@ impl Core {
     }
 }
 
-/// Reads until `into` is full or the file ends; returns how many bytes were read.
+/// Reads until `buffer` is full or the file ends, and returns the number of bytes read.
 pub(in crate::disk) fn fill(file: &File, offset: u64, into: &mut [u8]) -> io::Result<usize> {
     let mut filled = 0;
     while filled < into.len() {

@@ -1,10 +1,9 @@
-//! Damage to durable bytes: bits that flip at rest, writes that land in another place. Nobody is
-//! told, and nothing takes it back.
+//! Silent, permanent corruption of durable data: bit rot and misdirected writes.
 //!
-//! It is done in the store alone, past what a power cut undoes: it is the disk's. Only bytes are
-//! hit that are the same now and after a power cut, since those that are not stand in no place of a
-//! disk yet. Where there is data damage is drawn among sectors that hold any: a log that is long by
-//! zeros would hide most of it.
+//! Corruption is applied directly to the store and bypasses the undo log. It targets only bytes
+//! that a power cut would leave unchanged, because unsynced bytes have no location on a disk yet.
+//! Non-zero sectors are preferred; otherwise the zeros of a preallocated log would absorb most of
+//! the damage.
 
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -21,22 +20,22 @@ use crate::disk::names::{Ino, ROOT};
 use crate::disk::trouble::Rot;
 use crate::disk::unsynced::{SECTOR, Unsynced};
 
-/// Draws of a place before one without data, or none, is taken for what there is.
+/// Number of random sectors to try before settling for an all-zero sector, or giving up.
 const DRAWS_MAX: u32 = 1_000;
 
-/// One bit that was flipped.
+/// The location of a bit flipped by a bit-rot fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Flip {
-    /// The file, by its path below the mount.
+    /// Path of the file, relative to the mount point.
     pub file: PathBuf,
-    /// Which byte of it.
+    /// Byte offset within the file.
     pub offset: u64,
-    /// Which bit of the byte, from 0, the lowest.
+    /// Bit index within the byte; 0 is the least significant.
     pub bit: u8,
 }
 
-/// Bytes of a file that are not any more what the kernel may believe.
+/// A byte range of a file that must be invalidated in the kernel's page cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::disk) struct Stale {
     pub(in crate::disk) ino: Ino,
@@ -44,7 +43,7 @@ pub(in crate::disk) struct Stale {
     pub(in crate::disk) count: u64,
 }
 
-/// A write that is on its way to the disk.
+/// A write request that is to be misdirected.
 pub(in crate::disk) struct Astray<'a> {
     pub(in crate::disk) ino: Ino,
     pub(in crate::disk) offset: u64,
@@ -52,8 +51,8 @@ pub(in crate::disk) struct Astray<'a> {
 }
 
 impl Core {
-    /// Flips bits of durable bytes: as many as are wanted, unless there is nothing durable.
-    /// `spared` is a file that is hit only if it is named.
+    /// Flips `rot.flips` random bits of durable data, if there is any. The file `spared` is
+    /// corrupted only if `rot` names it.
     pub(in crate::disk) fn rot(
         &mut self,
         rot: &Rot,
@@ -84,9 +83,9 @@ impl Core {
         Ok((flips, stale))
     }
 
-    /// Does a write in another place: one of the same file, or of any file but the `spared` one, to
-    /// which a write of its own alone goes astray. Where it should have been its file is as long as
-    /// it should be. `None` if there is no other place; then nothing was done.
+    /// Applies `write` at a wrong location, possibly in another file, and extends the intended file
+    /// as if it had succeeded. Writes never cross between `spared` and other files. Returns `None`,
+    /// without writing, if no other location exists.
     pub(in crate::disk) fn misdirect(
         &mut self,
         write: &Astray<'_>,
@@ -119,7 +118,7 @@ impl Core {
         Ok(None)
     }
 
-    /// All files that have bytes and a name, in order of their paths.
+    /// Returns all linked, non-empty regular files, sorted by path.
     pub(super) fn files(&self) -> Vec<(PathBuf, Ino)> {
         let mut files = Vec::new();
         let mut folders = vec![(PathBuf::new(), ROOT)];
@@ -137,8 +136,8 @@ impl Core {
         files
     }
 
-    /// A sector of one of these files from which on `count` bytes are durable, by the place of the
-    /// file and its offset. Of the first that are drawn one with data in it, if any has.
+    /// Picks a random sector from which `count` bytes are durable, preferring one that is not all
+    /// zeros. Returns the index into `files` and the byte offset.
     fn draw_sector(
         &self,
         files: &[(PathBuf, Ino)],

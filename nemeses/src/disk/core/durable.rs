@@ -1,4 +1,5 @@
-//! What makes something durable.
+//! Implements `fsync`, `fdatasync` and `sync`: which changes each makes durable under the disk's
+//! durability rules.
 
 use std::ffi::OsStr;
 use std::io;
@@ -10,7 +11,7 @@ use crate::disk::rules::Rules;
 use crate::disk::unsynced::Unsynced;
 
 impl Core {
-    /// `fsync` or `fdatasync` of a file, or of a directory.
+    /// Performs `fsync` on a file or directory, or `fdatasync` if `only_data` is set.
     pub(in crate::disk) fn sync(&mut self, ino: Ino, only_data: bool) -> io::Result<()> {
         if self.lies {
             return Ok(());
@@ -33,8 +34,9 @@ impl Core {
         self.commit_bytes(ino)
     }
 
-    /// `sync`, or `syncfs` of the disk: all names and bytes are durable, but for those of the file
-    /// `apart`, which is not the node's. POSIX would let `sync` return before that; Linux waits.
+    /// Performs `sync` or `syncfs`: makes every directory change and all file data durable, except
+    /// that of the file `excluded`, which is not the node's. POSIX lets `sync` return early, but
+    /// Linux waits.
     pub(in crate::disk) fn sync_whole(&mut self, apart: &OsStr) -> io::Result<()> {
         if self.lies {
             return Ok(());
@@ -48,7 +50,7 @@ impl Core {
         Ok(())
     }
 
-    /// A `sync` that fails; see [`Core::fail_sync`].
+    /// Fails a `sync` for every file except `excluded`, as [`CrashableFs::fail_sync`] does for one.
     pub(in crate::disk) fn fail_whole_sync(&mut self, apart: &OsStr) -> bool {
         let mut any = false;
         for unsynced in self.inodes_but(apart).filter_map(|inode| inode.unsynced.as_mut()) {
@@ -63,7 +65,7 @@ impl Core {
         inodes.map(|(_, inode)| inode)
     }
 
-    /// Makes all names durable.
+    /// Makes all directory changes durable.
     pub(super) fn commit_names(&mut self) -> io::Result<()> {
         match self.rules {
             Rules::Ext4Ordered => self.commit_journal(),
@@ -75,15 +77,15 @@ impl Core {
         }
     }
 
-    /// An fsync that fails: what was written is dropped from what later syncs make durable.
-    /// `false` if nothing was written since the last one, successful or not: then it does not fail.
+    /// Simulates a failed fsync: the file's dirty pages are dropped, so later syncs skip them.
+    /// Returns `false` if there were none, in which case the fsync should succeed.
     pub(in crate::disk) fn fail_sync(&mut self, ino: Ino) -> bool {
         let unsynced = self.inodes.get_mut(&ino).and_then(|inode| inode.unsynced.as_mut());
         unsynced.is_some_and(Unsynced::drop_pages)
     }
 
-    /// Whether a sync of this has to wait for the journal: ext4 waits for the transaction in which
-    /// the inode was changed last (`ext4_fsync_journal`), so for none if that is durable.
+    /// Returns whether syncing `ino` forces a journal commit. ext4 waits only for the transaction
+    /// that last changed the inode (`ext4_fsync_journal`).
     fn reaches_journal(&self, ino: Ino, only_data: bool) -> io::Result<bool> {
         let inode = self.inode(ino)?;
         let unsynced = inode.unsynced.as_ref();
@@ -120,7 +122,7 @@ impl Core {
         Ok(())
     }
 
-    /// In an ordered journal even a change without a name has its place.
+    /// Records a resize or metadata change in the journal. Only an ordered journal tracks these.
     pub(super) fn note_in_journal(&mut self, sequence: u64) {
         if self.rules == Rules::Ext4Ordered {
             self.names.apply(Step::edits(sequence, Vec::new()));

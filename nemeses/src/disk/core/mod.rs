@@ -1,14 +1,14 @@
-//! The disk itself: operations on names and bytes, what makes them durable, and what a power cut
-//! leaves. Knows nothing of FUSE.
+//! The file system of the simulated disk, independent of FUSE: its operations, their durability,
+//! and the effect of a power cut.
 //!
-//! Every operation is done at once in the backing store and written down as not durable; a sync
-//! makes parts of what is written down durable; a power cut undoes the rest. Our own kernel never
-//! loses power, so nothing is ever synced for real.
+//! Every operation is applied to the backing store at once and logged as unsynced. A sync makes
+//! part of the log durable, and a power cut undoes the rest. The backing store itself is never
+//! synced, because the host does not lose power.
 //!
-//! - this file: what there is, looked up and kept in order
-//! - [`naming`], [`contents`]: what programs do
-//! - [`durable`], [`power`]: what stays, and what goes
-//! - [`damage`]: what becomes something else
+//! - this file: the inode table, lookups and bookkeeping
+//! - [`naming`], [`contents`]: operations on directory entries and on file contents
+//! - [`durable`], [`power`]: syncs and power cuts
+//! - [`damage`]: silent corruption
 
 mod contents;
 mod damage;
@@ -33,50 +33,51 @@ use crate::disk::rules::Rules;
 use crate::disk::store::Store;
 use crate::ordered::Gather;
 
-/// Bytes of a block, in which room is counted.
+/// Block size in bytes, the unit in which disk space is counted.
 pub(in crate::disk) const BLOCK: u64 = 4_096;
-/// Steps of names from which on they are made durable, as a kernel writes back what has been dirty
-/// for long.
+/// Journal length above which directory changes are committed, like the kernel's background
+/// writeback.
 const JOURNAL_STEPS_MAX: usize = 8_192;
 
-/// What a power cut took.
+/// Counts of the unsynced changes that a power cut discarded or kept.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Lost {
-    /// Sectors of 512 bytes that were written and not durable.
+    /// Number of unsynced 512-byte sectors that were lost.
     pub sectors: u64,
-    /// Changes of names (creations, removals, renames).
+    /// Number of directory changes (creations, removals, renames) that were lost.
     pub names: u64,
-    /// Sectors and names that were not durable and survived: torn and reordered writes.
+    /// Number of unsynced sectors and directory changes that survived, as torn or reordered writes.
     pub survived: u64,
 }
 
-/// A disk whose power can fail.
+/// A file system that tracks unsynced changes, so that it can simulate a power cut.
 #[derive(Debug)]
 pub(in crate::disk) struct Core {
     store: Store,
     rules: Rules,
     names: Names,
     inodes: BTreeMap<Ino, Inode>,
-    /// Where each directory stands.
+    /// The parent directory and name of each directory.
     parents: BTreeMap<Ino, Slot>,
     next_ino: Ino,
     sequence: u64,
-    /// The last sequence that the ordered journal has made durable.
+    /// The last sequence number that the ordered journal has made durable.
     committed: u64,
-    /// Successful syncs make nothing durable.
+    /// Whether syncs report success without making anything durable.
     pub(in crate::disk) lies: bool,
-    /// What the last power cut took from the node's files.
+    /// The node's files that the last power cut changed.
     pub(in crate::disk) lost_files: Vec<LostFile>,
 }
 
-/// An error number as an error.
+/// Converts an errno value into an `io::Error`.
 pub(in crate::disk) fn errno(number: i32) -> io::Error {
     io::Error::from_raw_os_error(number)
 }
 
 impl Core {
-    /// Opens a disk on a store; what stands in its mirror is its first, durable content.
+    /// Opens a file system on `store`, importing the files in its mirror as the initial durable
+    /// state.
     pub(in crate::disk) fn open(store: Store, rules: Rules) -> io::Result<Core> {
         let mut root = Inode::new(Kind::Directory, 0o755);
         root.mode = mode_bits(store.mirror().metadata()?.permissions().mode());
@@ -137,12 +138,12 @@ impl Core {
         self.inodes.get(&ino).ok_or_else(|| errno(libc::ENOENT))
     }
 
-    /// What the file system below has left.
+    /// Returns the `statvfs` figures of the backing file system.
     pub(in crate::disk) fn room(&self) -> io::Result<rustix::fs::StatVfs> {
         Ok(rustix::fs::statvfs(self.store.mirror())?)
     }
 
-    /// Bytes that files and names take up, in whole blocks.
+    /// Returns the space that files and inodes occupy, rounded up to whole blocks.
     pub(in crate::disk) fn used_bytes(&self) -> u64 {
         let blocks = self.inodes.values().map(|inode| 1 + inode.length.div_ceil(BLOCK));
         blocks.sum::<u64>() * BLOCK
@@ -156,7 +157,7 @@ impl Core {
         self.names.get(dir, name).ok_or_else(|| errno(libc::ENOENT))
     }
 
-    /// The entries of a directory: its own, its parent's, then all names in order.
+    /// Returns a directory's entries: `.`, `..`, and then all names in sorted order.
     pub(in crate::disk) fn entries(&self, dir: Ino) -> io::Result<Vec<(Ino, OsString)>> {
         let entries = self.names.entries(dir).ok_or_else(|| errno(libc::ENOTDIR))?;
         let parent = self.parents.get(&dir).map_or(ROOT, |slot| slot.dir);
@@ -164,7 +165,7 @@ impl Core {
         Ok(own.into_iter().chain(entries.iter().map(|(name, ino)| (*ino, name.clone()))).collect())
     }
 
-    /// The paths of all files that are open. A file that is mapped is one of them.
+    /// Returns the paths of all open files, including memory-mapped ones.
     pub(in crate::disk) fn open_files(&self) -> Vec<PathBuf> {
         let (mut found, mut left) = (Vec::new(), vec![(ROOT, PathBuf::new())]);
         while let Some((dir, at)) = left.pop() {
@@ -181,7 +182,8 @@ impl Core {
         found
     }
 
-    /// A path of an inode below the mount, if it has one still; that of the mount is `.`.
+    /// Returns a path of `ino` relative to the mount point (`.` for the root); `None` if it is
+    /// unlinked.
     pub(in crate::disk) fn path_of(&self, ino: Ino) -> Option<PathBuf> {
         if ino == ROOT {
             return Some(PathBuf::from("."));
@@ -200,8 +202,7 @@ impl Core {
         None
     }
 
-    /// How many names a directory's inode has: its own, its `.`, and the `..` of each directory in
-    /// it.
+    /// Returns an inode's link count. For a directory, that is 2 plus its number of subdirectories.
     pub(in crate::disk) fn links(&self, ino: Ino) -> u32 {
         match self.names.entries(ino) {
             None => self.inodes.get(&ino).map_or(0, |inode| inode.links),
@@ -253,7 +254,7 @@ impl Core {
         }
     }
 
-    /// Deletes what no name, no handle and no step of the journal leads to.
+    /// Deletes the inode if no link, open handle or journal entry refers to it.
     fn forget_unused(&mut self, ino: Ino) {
         let unused = self.inodes.get(&ino).is_some_and(|inode| inode.links == 0 && inode.open == 0);
         if unused && !self.names.is_mentioned(ino) {
@@ -265,7 +266,7 @@ impl Core {
     fn delete(&mut self, ino: Ino) {
         self.parents.remove(&ino);
         if self.inodes.remove(&ino).is_some_and(|inode| inode.kind == Kind::File) {
-            // It would only be litter in the run folder, which goes at the end.
+            // Ignore errors: a leftover file is removed with the run directory.
             let _ = self.store.delete(ino);
         }
     }
@@ -275,8 +276,8 @@ fn mode_bits(mode: u32) -> u16 {
     u16::try_from(mode & 0o7777).expect("twelve bits")
 }
 
-/// For each file that a step of the journal waited for, the last such step: writes before it are on
-/// the disk.
+/// Maps each file that a journal entry depends on to the last such entry's sequence number. The
+/// file's earlier writes must reach the disk before that entry.
 fn bytes_first<'a>(steps: impl IntoIterator<Item = &'a Step>) -> BTreeMap<Ino, u64> {
     let waiting = steps.into_iter().filter_map(|step| Some((step.bytes_first?, step.sequence)));
     waiting.gather()

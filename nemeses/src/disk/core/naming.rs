@@ -1,5 +1,5 @@
-//! Operations on names: done at once in the tree and its mirror, and written down as steps that are
-//! not durable.
+//! Directory operations. Each is applied to the tree and its mirror at once, and journalled as
+//! unsynced.
 
 use std::ffi::OsStr;
 use std::io;
@@ -11,7 +11,7 @@ use crate::disk::inode::{Inode, Kind};
 use crate::disk::names::{Edit, Ino, ROOT, Slot};
 
 impl Core {
-    /// Creates an inode under a name.
+    /// Creates an inode of the given kind and links it into `dir` as `name`.
     pub(in crate::disk) fn create(
         &mut self,
         dir: Ino,
@@ -45,7 +45,7 @@ impl Core {
         Ok(ino)
     }
 
-    /// Creates a file without a name (`O_TMPFILE`), which must be opened at once.
+    /// Creates an unnamed file (`O_TMPFILE`). The caller must open it immediately.
     pub(in crate::disk) fn create_unnamed(&mut self, mode: u32) -> io::Result<Ino> {
         let inode = Inode { links: 0, ..Inode::new(Kind::File, mode_bits(mode)) };
         let ino = self.enter(inode);
@@ -53,7 +53,7 @@ impl Core {
         Ok(ino)
     }
 
-    /// Gives a file another name.
+    /// Creates a hard link to a regular file.
     pub(in crate::disk) fn link(&mut self, ino: Ino, dir: Ino, name: &OsStr) -> io::Result<()> {
         let slot = self.free_slot(dir, name)?;
         if self.inode(ino)?.kind != Kind::File {
@@ -67,7 +67,8 @@ impl Core {
         Ok(())
     }
 
-    /// Takes a name away: of a directory (which must be empty) or of anything else.
+    /// Removes a directory entry, as `rmdir` does if `is_directory` is set and as `unlink` does
+    /// otherwise.
     pub(in crate::disk) fn remove(
         &mut self,
         dir: Ino,
@@ -87,7 +88,7 @@ impl Core {
         Ok(())
     }
 
-    /// Renames, over whatever stands there.
+    /// Renames an entry, replacing an existing target only if `may_replace` is set.
     pub(in crate::disk) fn rename(
         &mut self,
         from: (Ino, &OsStr),
@@ -135,7 +136,7 @@ impl Core {
         Ok(())
     }
 
-    /// Swaps two names (`RENAME_EXCHANGE`).
+    /// Swaps two directory entries atomically (`RENAME_EXCHANGE`).
     pub(in crate::disk) fn exchange(
         &mut self,
         one: (Ino, &OsStr),
@@ -176,13 +177,13 @@ impl Core {
         self.step(edits, moves_directory, None)
     }
 
-    /// Whether `dir` is `ancestor` or stands below it.
+    /// Returns whether `dir` is `ancestor` or one of its descendants.
     fn is_below(&self, dir: Ino, ancestor: Ino) -> bool {
         let above = |dir: &Ino| self.parents.get(dir).map(|slot| slot.dir);
         std::iter::successors(Some(dir), above).any(|dir| dir == ancestor)
     }
 
-    /// Whether the mirror has it: pipes and sockets have no bytes to show.
+    /// Returns whether the inode appears in the mirror; FIFOs and sockets do not.
     fn is_shown(&self, ino: Ino) -> io::Result<bool> {
         Ok(!matches!(self.inode(ino)?.kind, Kind::Special(_)))
     }
@@ -192,7 +193,7 @@ impl Core {
         match entries.contains_key(name) {
             true => Err(errno(libc::EEXIST)),
             false if name.len() > 255 => Err(errno(libc::ENAMETOOLONG)),
-            // A directory that was removed while somebody stood in it takes nothing in.
+            // No entries can be created in a directory that was removed while still in use.
             false if dir != ROOT && self.inode(dir)?.links == 0 => Err(errno(libc::ENOENT)),
             false => Ok(Slot::new(dir, name)),
         }
@@ -207,7 +208,7 @@ impl Core {
         }
     }
 
-    /// A slot's path in the mirror.
+    /// Returns the path of a directory entry, relative to the mirror's root.
     fn path(&self, slot: &Slot) -> io::Result<PathBuf> {
         let mut names = vec![slot.name.as_os_str()];
         let mut dir = slot.dir;

@@ -1,4 +1,4 @@
-//! What a power cut leaves.
+//! Simulates a power cut: chooses which unsynced changes survive, and undoes the rest.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -16,17 +16,17 @@ use crate::disk::names::{Ino, ROOT, Slot, Step};
 use crate::disk::rules::{Cut, Rules};
 use crate::disk::unsynced::{SECTOR, Verdict};
 
-/// What a power cut took from one file.
+/// The data that one file lost in a power cut.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 pub struct LostFile {
-    /// Its path below the mount before the cut.
+    /// The file's path before the cut, relative to the mount point.
     pub path: String,
-    /// How many bytes it lost; its length if it lost its name.
+    /// Number of bytes lost; the whole length if the directory entry was lost.
     pub bytes: u64,
-    /// How long before the cut the oldest change was made that was not durable, in milliseconds.
+    /// Age of the file's oldest unsynced change at the time of the cut, in milliseconds.
     pub age_ms: u64,
-    /// Whether it has lost this name, and not only bytes.
+    /// Whether the directory entry was lost, rather than only data.
     pub lost_name: bool,
 }
 
@@ -38,7 +38,7 @@ impl LostFile {
 }
 
 impl Core {
-    /// Cuts the power: what is not durable goes, as far as `cut` says, and all handles with it.
+    /// Cuts the power: discards unsynced changes as `cut` specifies, and drops all open handles.
     pub(in crate::disk) fn lose_power(&mut self, cut: Cut) -> io::Result<Lost> {
         let mut dice = Dice::new(cut);
         let mut kept = self.names.draw(self.rules, &mut dice);
@@ -70,7 +70,7 @@ impl Core {
         };
         let files = self.files_of_node();
         let reached = self.names.lose(&kept);
-        // Each file is listed once: by the name that it lost, or else by its bytes.
+        // Report each file once: as a lost directory entry, or else as lost data.
         let (left, mut lost_files, mut paths) = (self.files_of_node(), Vec::new(), BTreeMap::new());
         for (path, ino) in files {
             let inode = self.inode(ino)?;
@@ -107,7 +107,7 @@ impl Core {
                 rules: self.rules,
             };
             let image = unsynced.lose(inode.length, &verdict, &mut dice);
-            // A sector counts whole, unless the file only lost its end.
+            // Count whole sectors, except where the file only lost its tail.
             let overwritten = image.writes.iter().map(|(offset, bytes)| {
                 image.length.min(inode.length).saturating_sub(*offset).min(bytes.len() as u64)
             });
@@ -127,7 +127,7 @@ impl Core {
             file.set_len(image.length)?;
             inode.length = image.length;
         }
-        // What is left is durable, so nothing has to wait for a journal.
+        // Everything that remains is durable, so no journal commit is pending.
         self.committed = self.sequence;
         self.show_all()?;
         lost_files.sort_by_key(|file| std::cmp::Reverse(file.age_ms));
@@ -135,13 +135,14 @@ impl Core {
         Ok(lost)
     }
 
-    /// All files but the probe's, by path.
+    /// Returns all non-empty files except the probe's, by path.
     fn files_of_node(&self) -> BTreeMap<PathBuf, Ino> {
         self.files().into_iter().filter(|(path, _)| !is_probe(path.as_os_str())).collect()
     }
 
-    /// Of two versions of a length or a page we have only the newest: where the end of an ordered
-    /// journal falls between them, it ends later, which is as legal.
+    /// Extends the surviving prefix of an ordered journal so that it does not end between two
+    /// versions of a length or page. Only the newest version is stored, and a longer prefix is
+    /// equally legal.
     fn end_between_no_versions(&self, kept: &mut [bool]) {
         if self.rules != Rules::Ext4Ordered {
             return;
@@ -169,7 +170,7 @@ impl Core {
         }
     }
 
-    /// Builds the mirror anew.
+    /// Rebuilds the mirror from the current directory tree.
     fn show_all(&mut self) -> io::Result<()> {
         self.store.hide_all()?;
         self.parents.clear();
@@ -199,8 +200,8 @@ impl Core {
         Ok(())
     }
 
-    /// The bytes a clean power cut would leave under a path of names; `None` if it would leave no
-    /// such file.
+    /// Returns the contents that the file at `path` would have after a clean power cut; `None` if
+    /// it would not exist.
     pub(in crate::disk) fn durable_bytes(&mut self, path: &Path) -> io::Result<Option<Vec<u8>>> {
         let mut at = ROOT;
         for name in path.iter() {
@@ -211,7 +212,7 @@ impl Core {
         }
         let mut bytes =
             vec![0; usize::try_from(self.inode(at)?.length).map_err(|_| errno(libc::EFBIG))?];
-        // Past the reads of programs, which find dropped pages evicted.
+        // Read the backing file directly, because `read` would evict dropped pages.
         let file = self.bytes(at)?.ok_or_else(|| errno(libc::EISDIR))?;
         fill(&file, 0, &mut bytes)?;
         Ok(Some(match &self.inode(at)?.unsynced {
@@ -221,7 +222,7 @@ impl Core {
     }
 }
 
-/// Sequence of the first step that is lost; behind everything if none is.
+/// Returns the sequence number of the first lost journal entry, or `u64::MAX` if none is lost.
 fn journal_end(journal: &[Step], kept: &[bool]) -> u64 {
     let first_lost = journal.iter().zip(kept).find(|(_, kept)| !**kept);
     first_lost.map_or(u64::MAX, |(step, _)| step.sequence)

@@ -1,4 +1,4 @@
-//! Extended attributes. They become durable, and are lost, together with the mode of their file.
+//! Extended attributes. They become durable, or are lost, together with their file's mode.
 
 use std::ffi::OsStr;
 use std::io;
@@ -6,17 +6,17 @@ use std::io;
 use super::{Core, errno};
 use crate::disk::names::Ino;
 
-/// The name spaces that are stored. Access control lists are not, because nothing would enforce them.
+/// The supported namespaces. POSIX ACLs are left out, because nothing would enforce them.
 const NAME_SPACES: [&[u8]; 3] = [b"user.", b"trusted.", b"security."];
 
 impl Core {
-    /// The value of an attribute.
+    /// Returns the value of an extended attribute, or `ENODATA`.
     pub(in crate::disk) fn xattr(&self, ino: Ino, name: &OsStr) -> io::Result<Vec<u8>> {
         check_name(name)?;
         self.inode(ino)?.xattrs.get(name).cloned().ok_or_else(|| errno(libc::ENODATA))
     }
 
-    /// The names of all attributes, each followed by a zero byte.
+    /// Returns the names of all extended attributes, each terminated by a NUL byte.
     pub(in crate::disk) fn xattr_names(&self, ino: Ino) -> io::Result<Vec<u8>> {
         let names = self.inode(ino)?.xattrs.keys();
         Ok(names.flat_map(|name| name.as_encoded_bytes().iter().chain(&[0])).copied().collect())

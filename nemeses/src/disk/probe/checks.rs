@@ -1,10 +1,10 @@
-//! What a probe tries on a disk, and what has to come of it.
+//! The operations that the disk probe tries, and their expected results under each fault.
 
 use std::io;
 
 use super::super::{Operation, SyncTrouble, Trouble};
 
-/// What a probe tries.
+/// A file operation that the disk probe tries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tried {
     Read,
@@ -15,7 +15,7 @@ pub(super) enum Tried {
     Create,
 }
 
-/// One thing tried, with the error number it has to end in.
+/// A probe operation and its expected errno; `None` if it should succeed.
 pub(super) struct Check {
     pub(super) operation: Tried,
     pub(super) expected: Option<i32>,
@@ -34,13 +34,12 @@ impl Tried {
     }
 }
 
-/// What has to come of each operation where this is wrong with the disk, in the order in which they
-/// are tried.
+/// Returns the probe's operations in execution order, with their expected results under `faults`.
 pub(super) fn checks(trouble: &Trouble) -> Vec<Check> {
     let broken = |operation: Operation| trouble.error(operation, false);
     let packed = trouble.packed.then_some(libc::ENOSPC);
     let write = broken(Operation::Write).or(packed);
-    // An fsync that fails does so once for what was written before it.
+    // A failing fsync reports the error only once for the data written before it.
     let first_sync = broken(Operation::Sync)
         .or((trouble.sync == Some(SyncTrouble::Fails) && write.is_none()).then_some(libc::EIO));
     let no_room = trouble.full.then_some(libc::ENOSPC);
@@ -56,7 +55,7 @@ pub(super) fn checks(trouble: &Trouble) -> Vec<Check> {
     ]
 }
 
-/// Whether a sync that succeeds can be had, and so be told from a lie.
+/// Returns whether a write and a sync can succeed, so that the sync's durability can be tested.
 pub(super) fn syncs_can_be_judged(trouble: &Trouble) -> bool {
     let syncs =
         trouble.sync != Some(SyncTrouble::Fails) && !trouble.broken.contains(&Operation::Sync);

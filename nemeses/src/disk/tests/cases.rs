@@ -1,4 +1,4 @@
-//! The rules, one by one, in both directions: what a sync keeps, and what is lost without it.
+//! Tests each durability rule in both directions: what a sync keeps, and what is lost without it.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -36,7 +36,7 @@ fn a_name_needs_a_sync_of_its_directory_by_posix_and_none_by_ext4() {
     }
 }
 
-/// ext4 waits for the transaction in which the inode was changed last (`ext4_fsync_journal`).
+/// ext4 waits only for the transaction that last changed the inode (`ext4_fsync_journal`).
 #[test]
 fn an_fsync_of_what_did_not_change_makes_no_other_name_durable_by_ext4() {
     for (changed, survives) in [(false, false), (true, true)] {
@@ -85,7 +85,8 @@ fn an_unlinked_file_comes_back_until_its_directory_is_synced() {
     }
 }
 
-/// Replaces `a` by a new file as careful programs do, but for a missing sync of the new bytes.
+/// Replaces `a` by write and rename but omits the fsync of the new file, then cuts the power and
+/// returns the contents of `a`.
 fn replaced_without_a_sync_of_the_bytes(rules: Rules) -> Vec<u8> {
     let mut pair = Pair::new(rules);
     let old = pair.create((ROOT, "a"));
@@ -163,7 +164,7 @@ fn a_dropped_page_is_read_as_the_disk_has_it_once_it_is_not_cached_any_more() {
     pair.sync_file(ino);
     pair.write(ino, 4, 60, 2);
     assert!(pair.disk.fail_sync(ino));
-    // Whatever reads as far as the disk has missed the cache.
+    // Any read that reaches the disk has missed the page cache.
     let expected: Vec<u8> = [vec![1; 36], vec![0; 28]].concat();
     assert_eq!(pair.read(ino), expected);
     pair.disk.lose_power(Cut::Torn(1)).unwrap();

@@ -1,4 +1,5 @@
-//! A disk and its model, driven together and compared after a power cut.
+//! Applies the same operations to a disk and its reference model, and compares them after a power
+//! cut.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -11,7 +12,7 @@ use crate::disk::names::ROOT;
 use crate::disk::store::Store;
 use crate::disk::{Cut, Rules};
 
-/// Both, and what was done to them, for a failed test's message.
+/// A disk and its reference model, with a log of the operations for failure messages.
 pub(super) struct Pair {
     pub(super) disk: Core,
     pub(super) model: Model,
@@ -66,7 +67,7 @@ impl Pair {
         self.model.rename(from, to);
     }
 
-    /// Writes units.
+    /// Fills `count` units from unit `at` with `byte`. A unit is `UNIT` bytes long.
     pub(super) fn write(&mut self, ino: u64, at: usize, count: usize, byte: u8) {
         self.done.push(format!("write {ino} {at}+{count}={byte}"));
         self.disk.write(ino, at as u64 * UNIT, &vec![byte; count * UNIT as usize]).unwrap();
@@ -97,7 +98,7 @@ impl Pair {
         self.model.sync_whole();
     }
 
-    /// Cuts the power and compares.
+    /// Cuts the power, asserts that the model allows the resulting state, and returns that state.
     pub(super) fn cut(mut self, cut: Cut) -> (Tree, BTreeMap<u64, Content>) {
         self.disk.lose_power(cut).unwrap();
         let (tree, contents) = self.observe();
@@ -122,7 +123,7 @@ impl Pair {
         (tree, contents)
     }
 
-    /// What is there, as the disk shows it; the mirror has to show the same.
+    /// Returns the disk's names and file contents, and asserts that the mirror directory matches.
     pub(super) fn observe(&mut self) -> (Tree, BTreeMap<u64, Content>) {
         let (mut tree, mut contents) = (Tree::new(), BTreeMap::new());
         let mut queue = vec![(ROOT, PathBuf::new())];
@@ -161,7 +162,7 @@ impl Pair {
     }
 }
 
-/// One byte per unit; all bytes of a unit have to be the same.
+/// Reduces each unit to one byte, asserting that all bytes of the unit are equal.
 fn units(bytes: &[u8]) -> Content {
     assert_eq!(bytes.len() % UNIT as usize, 0, "a length that nothing made");
     let unit = |unit: &[u8]| {

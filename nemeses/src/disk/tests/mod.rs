@@ -1,4 +1,4 @@
-//! The disk against models that know nothing of it.
+//! Tests the fault-injecting disk against an independent reference model.
 
 mod cases;
 mod legal;

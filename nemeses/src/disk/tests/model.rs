@@ -1,8 +1,8 @@
-//! A model of a disk that enumerates, by brute force, every state a power cut may leave.
+//! A reference model of a disk that enumerates every state a power cut may leave.
 //!
-//! It keeps what was done since the last sync as a list of atoms, and tries every subset that the
-//! rules allow. Lengths and offsets are in units of 128 bytes, and a unit's content is one byte, so
-//! that a set of thousands of contents stays small.
+//! The model lists the changes since the last sync and tries every subset that the rules allow.
+//! Lengths and offsets are in units of 128 bytes, and the content of a unit is one byte, so that a
+//! set of thousands of contents stays small.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,15 +12,15 @@ pub(super) const UNIT: u64 = 128;
 const UNITS_OF_SECTOR: usize = 4;
 const UNITS_OF_BLOCK: usize = 32;
 
-/// A directory's number and a name in it.
+/// The inode number of a directory, and a name in that directory.
 pub(super) type Place = (u64, &'static str);
-/// Names and what they lead to.
+/// The inode number of each directory entry.
 pub(super) type Tree = BTreeMap<Place, u64>;
 pub(super) type Content = Vec<u8>;
 
 #[derive(Clone, Debug)]
 enum Atom {
-    /// Units from an offset on, all with this content.
+    /// Fills `count` units from offset `at` with `byte`.
     Write {
         at: usize,
         count: usize,
@@ -35,9 +35,9 @@ enum Atom {
 struct File {
     durable: Content,
     now: Content,
-    /// With their places in the order of all operations.
+    /// Unsynced changes with their sequence numbers.
     pending: Vec<(u64, Atom)>,
-    /// The place of its last change.
+    /// Sequence number of the file's last change.
     touched: u64,
 }
 
@@ -45,11 +45,11 @@ struct File {
 struct Step {
     sequence: u64,
     edits: Vec<(Place, Option<u64>, Option<u64>)>,
-    /// The file that is renamed over another one.
+    /// Inode of the renamed file, if this is a rename that replaces another file.
     renamed_over: Option<u64>,
 }
 
-/// The model.
+/// The reference model: current names and contents, and the changes that are not yet durable.
 #[derive(Clone, Debug)]
 pub(super) struct Model {
     rules: Rules,
@@ -57,7 +57,7 @@ pub(super) struct Model {
     steps: Vec<Step>,
     files: BTreeMap<u64, File>,
     sequence: u64,
-    /// Where the journal was committed last.
+    /// Sequence number of the last journal commit.
     committed: u64,
 }
 
@@ -147,7 +147,7 @@ impl Model {
         file.pending.clear();
     }
 
-    /// `sync`: all that there is now.
+    /// Models `sync`, which makes every change durable.
     pub(super) fn sync_whole(&mut self) {
         self.committed = self.sequence;
         self.steps.clear();
@@ -164,14 +164,14 @@ impl Model {
             }
             return;
         }
-        // Its own steps, and the earlier ones that touch the same places, until nothing is added.
+        // Collect this directory's changes and, transitively, earlier changes to the same entries.
         let mut done: BTreeSet<u64> = self
             .steps
             .iter()
             .filter(|step| step.edits.iter().any(|edit| edit.0.0 == dir))
             .map(|step| step.sequence)
             .collect();
-        // From the newest on: what a step depends on is older.
+        // One pass from newest to oldest suffices, because a change depends only on older ones.
         for later in self.steps.iter().rev() {
             if done.contains(&later.sequence) {
                 let earlier = self
@@ -184,7 +184,7 @@ impl Model {
         self.steps.retain(|step| !done.contains(&step.sequence));
     }
 
-    /// Whether anything of this file or directory is newer than the last commit.
+    /// Returns whether this file or directory has changed since the last journal commit.
     fn is_changed(&self, ino: u64) -> bool {
         let edits = self.steps.iter().flat_map(|step| &step.edits);
         let is_named = edits
@@ -194,7 +194,8 @@ impl Model {
         is_named || self.files.get(&ino).is_some_and(is_written)
     }
 
-    /// All that the journal has is durable; the bytes of renamed files up to their renames, too.
+    /// Makes all metadata durable, and the data written to a file before it was renamed over
+    /// another.
     fn commit_journal(&mut self) {
         self.committed = self.sequence;
         let steps = std::mem::take(&mut self.steps);
@@ -206,7 +207,7 @@ impl Model {
                 .max()
                 .unwrap_or(0);
             let mut base = file.durable.clone();
-            // A block's bytes are those in memory when it is written.
+            // A block is written back with its current contents, including later writes.
             let blocks: BTreeSet<usize> = blocks_before(&file.pending, forced);
             let mut left = Vec::new();
             for (sequence, atom) in std::mem::take(&mut file.pending) {
@@ -235,7 +236,7 @@ impl Model {
         }
     }
 
-    /// The one state a clean cut leaves.
+    /// Returns the only state that a clean power cut can leave.
     pub(super) fn durable(&self) -> (Tree, BTreeMap<u64, Content>) {
         let mut tree = self.tree.clone();
         for step in self.steps.iter().rev() {
@@ -244,7 +245,7 @@ impl Model {
         (tree, self.files.iter().map(|(ino, file)| (*ino, file.durable.clone())).collect())
     }
 
-    /// Whether a power cut may leave these names and contents.
+    /// Returns whether a power cut may leave these names and contents.
     pub(super) fn allows(&self, tree: &Tree, contents: &BTreeMap<u64, Content>) -> bool {
         match self.rules {
             Rules::PosixStrict => {
@@ -271,7 +272,8 @@ impl Model {
         }
     }
 
-    /// Every tree that some of the steps make, each with those it depends on.
+    /// Returns the tree for every subset of the directory changes that is closed under
+    /// dependencies.
     fn subsets(&self) -> Vec<Tree> {
         let mut trees = Vec::new();
         for bits in 0..1u32 << self.steps.len() {
@@ -295,10 +297,11 @@ impl Model {
 }
 
 impl File {
-    /// Any subset of the atoms, sector by sector; what follows a shrinking needs it; a longer
-    /// length may come alone.
+    /// Returns the contents that POSIX allows after a power cut. Any subset of the changes may
+    /// persist, sector by sector, except that changes after a truncation require it. A longer
+    /// length may also persist without its data.
     fn any_subset(&self) -> BTreeSet<Content> {
-        // With each content: whether a shrinking was left out.
+        // Each state is the contents, and whether a truncation was lost.
         let mut states: BTreeSet<(Content, bool)> = BTreeSet::from([(self.durable.clone(), false)]);
         let mut length = self.durable.len();
         for (_, atom) in &self.pending {
@@ -337,9 +340,11 @@ impl File {
         states.into_iter().chain(longer).map(|state| state.0).collect()
     }
 
-    /// Resizes before `end` and no others; writes into what stood there in any subset of sectors;
-    /// new blocks whole, if the journal can know them; everything in blocks that were written
-    /// before `forced`.
+    /// Returns the contents that ext4 allows if its journal is durable up to sequence number `end`:
+    /// - exactly the resizes before `end` persist;
+    /// - overwrites persist in any subset of sectors;
+    /// - a new block persists whole or not at all, and only if it was last written before `end`;
+    /// - blocks that were written before `forced` always persist.
     fn journaled(&self, end: u64, forced: u64) -> BTreeSet<Content> {
         let forced = blocks_before(&self.pending, forced);
         let mut settled = self.durable.len();
@@ -348,7 +353,7 @@ impl File {
                 settled = *to;
             }
         }
-        // What the resizes that survive have left of the writes before them.
+        // Clip each write by the later resizes that persist.
         let mut writes: Vec<(u64, Atom)> = Vec::new();
         for (sequence, atom) in &self.pending {
             match atom {
@@ -376,7 +381,7 @@ impl File {
         if forced.iter().any(|block| last_of.get(block).is_some_and(|last| *last >= end)) {
             return BTreeSet::new(); // what the block holds is newer than the journal's end
         }
-        // First which new blocks appear, then which sectors elsewhere.
+        // Choose which new blocks persist, then which of the other sectors.
         let free: Vec<usize> = is_new
             .iter()
             .filter(|block| !forced.contains(block) && last_of[block] < end)
@@ -430,7 +435,7 @@ impl File {
                 }
             }
         }
-        // A sector at the old end that is torn never makes the file longer.
+        // A torn sector at the old end of the file never extends the file.
         let longest = |content: &Content| {
             let blocks = whole.iter().next_back().map_or(0, |block| (block + 1) * UNITS_OF_BLOCK);
             content.len().min(settled.max(blocks)).min(self.now.len().max(settled))
@@ -439,7 +444,7 @@ impl File {
     }
 }
 
-/// The blocks that were written before a moment.
+/// Returns the blocks that were written before sequence number `moment`.
 fn blocks_before(pending: &[(u64, Atom)], moment: u64) -> BTreeSet<usize> {
     let mut blocks = BTreeSet::new();
     for (_, atom) in pending.iter().filter(|(sequence, _)| *sequence < moment) {
@@ -450,7 +455,7 @@ fn blocks_before(pending: &[(u64, Atom)], moment: u64) -> BTreeSet<usize> {
     blocks
 }
 
-/// What a truncation leaves of a write before it.
+/// Returns the part of a write that survives a later truncation to length `to`.
 fn clipped(atom: Atom, to: usize) -> Option<Atom> {
     match atom {
         Atom::Write { at, count, byte } if at < to => {
@@ -460,7 +465,6 @@ fn clipped(atom: Atom, to: usize) -> Option<Atom> {
     }
 }
 
-/// Whether two steps touch the same place.
 fn share(one: &Step, other: &Step) -> bool {
     one.edits.iter().any(|edit| other.edits.iter().any(|with| edit.0 == with.0))
 }
@@ -474,7 +478,7 @@ fn undo(tree: &mut Tree, step: &Step) {
     }
 }
 
-/// What of a tree can be reached from its root, which is number 1.
+/// Returns the entries that are reachable from the root directory, inode 1.
 fn reachable(tree: &Tree) -> Tree {
     let mut directories = BTreeSet::from([1]);
     loop {
@@ -491,7 +495,7 @@ fn reachable(tree: &Tree) -> Tree {
     }
 }
 
-/// A range of units, cut at the borders of sectors.
+/// Splits a range of units at sector boundaries into `(offset, count)` pairs.
 fn parts(at: usize, count: usize) -> Vec<(usize, usize)> {
     let mut parts = Vec::new();
     let mut from = at;

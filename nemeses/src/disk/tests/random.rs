@@ -1,4 +1,4 @@
-//! Random operations: whatever they are, a power cut leaves a state that the model has enumerated.
+//! Property tests: after random operations, a power cut leaves a state that the model allows.
 
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -10,10 +10,10 @@ use crate::disk::names::ROOT;
 use crate::disk::{Cut, Rules};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
-/// Sequences per set of rules; each is cut once.
+/// Number of operation sequences per rule set; each ends with one power cut.
 const N_SEQUENCES: u64 = 800;
 
-/// Does `n` random operations to files in the root and in one directory.
+/// Applies `n` random operations to files in the root and in one subdirectory.
 fn play(rules: Rules, rng: &mut ChaCha8Rng, n: usize) -> Pair {
     let mut pair = Pair::new(rules);
     let below = pair.make_directory((ROOT, "d"));
@@ -77,7 +77,7 @@ fn a_disk_goes_on_after_a_cut_and_is_cut_again() {
             let mut pair = play(rules, &mut rng, 8);
             pair.disk.lose_power(Cut::Torn(seed)).unwrap();
             let after = pair.observe();
-            // Whatever was left is durable now: nothing that is not written again can change.
+            // The state after the first cut is durable, so a second cut must not change it.
             pair.disk.lose_power(Cut::Torn(seed + 1)).unwrap();
             assert_eq!(pair.observe(), after, "{rules:?} {seed}");
         }

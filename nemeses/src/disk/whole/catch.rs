@@ -1,4 +1,5 @@
-//! In the node's init: catches the calls of what it starts, and writes back what the kernel holds.
+//! The part of `sync` interception that runs in the node's init: installs the seccomp filter, and
+//! writes back dirty pages on request.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -10,26 +11,26 @@ use super::paths;
 use crate::error::{Error, Result};
 use crate::seccomp::{Listener, Rule};
 
-/// The calls that sync a whole disk.
+/// Returns the seccomp rules that match `sync` and `syncfs`.
 pub(crate) fn rules() -> [Rule; 2] {
     [libc::SYS_sync, libc::SYS_syncfs].map(|number| Rule { number, conditions: Vec::new() })
 }
 
-/// Has the kernel hold each `sync` and `syncfs` of this thread and of all that it starts from now
-/// on, until the descriptor's holder answers. Threads that run already are not concerned.
+/// Installs a seccomp filter that blocks each `sync` and `syncfs` until the holder of the returned
+/// descriptor responds. It covers this thread and its future children, but not existing threads.
 ///
 /// # Errors
-/// If the kernel is older than 5.0, or if a container's engine listens already.
+/// If the kernel is older than 5.0, or a container runtime already has a seccomp listener.
 pub fn catch() -> Result<OwnedFd> {
     let listener = Listener::install(&rules(), false).and_then(|it| it.try_clone_fd());
     listener.map_err(Error::system("intercept `sync` and `syncfs`"))
 }
 
-/// Starts the thread that writes back what the kernel holds of files, whenever `asked` brings their
-/// paths below the mount. To be called before [`catch`], which would have the thread wait for itself.
+/// Starts a thread that writes back the dirty pages of each file whose path, relative to `mount`,
+/// arrives on `socket`. Call it before [`intercept_syncs`], or the thread would wait for itself.
 ///
 /// # Errors
-/// If there are no more threads.
+/// If the thread cannot be started.
 pub fn write_back_when_asked(mut asked: UnixStream, mount: PathBuf) -> Result<()> {
     let serve = move || {
         while let Ok(files) = paths::receive(&mut asked) {
@@ -43,12 +44,12 @@ pub fn write_back_when_asked(mut asked: UnixStream, mount: PathBuf) -> Result<()
     thread.map(drop).map_err(Error::system("start the disk's write-back thread"))
 }
 
-/// Each close of a file waits until its changes have reached the disk's server (`fuse_flush` in
-/// `fs/fuse/file.c`). The kernel's own `syncfs` would not wait for a FUSE file system.
+/// Flushes a file by opening and closing it: `close` waits until the changes reach the disk server
+/// (`fuse_flush` in `fs/fuse/file.c`), whereas `syncfs` does not wait for FUSE.
 fn write_back(file: &Path) -> io::Result<()> {
     match File::open(file) {
         Ok(opened) => Ok(nix::unistd::close(opened)?),
-        // A file that was removed meanwhile has nothing to keep.
+        // A file that was removed in the meantime needs no write-back.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
     }

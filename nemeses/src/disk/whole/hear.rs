@@ -1,4 +1,4 @@
-//! In the disk's server: answers the calls that were caught.
+//! The part of `sync` interception that runs in the disk server: handles the intercepted calls.
 
 use std::fs;
 use std::io::{self, Read, Write};
@@ -16,33 +16,33 @@ use crate::disk::serve::{Disk, Shared};
 use crate::error::{Error, Result};
 use crate::seccomp::{Call, Listener};
 
-/// How long the last process of a node may take to end after its init. Kernels before 5.9 do not
-/// say when it has.
+/// Time to wait for a node's last process to exit after its init. Kernels before 5.9 do not signal
+/// that.
 const LAST_PROCESS_BOUND: Duration = Duration::from_secs(5);
 
-/// Where a node's calls of `sync` and `syncfs` wait for an answer.
+/// The descriptors needed to handle a node's intercepted `sync` and `syncfs` calls.
 pub struct Caught {
-    /// What [`super::catch`] returned.
+    /// The seccomp listener returned by [`super::intercept_syncs`].
     pub calls: OwnedFd,
-    /// The other end of what [`super::write_back_when_asked`] was given.
+    /// The peer of the socket passed to [`super::spawn_write_back_thread`].
     pub init: UnixStream,
 }
 
 impl Disk {
-    /// Makes the whole disk durable whenever a program of the node asks for it, on a thread of its
-    /// own, until the node's last process ends. To be called when its mount is served.
+    /// Starts a thread that syncs the whole disk whenever the node calls `sync` or `syncfs`, until
+    /// the node's last process exits. Call this once the mount is being served.
     ///
     /// # Errors
-    /// If there are no more threads.
+    /// If the thread cannot be started.
     pub fn heed_syncs(&self, caught: Caught) -> Result<()> {
         self.heed_calls(caught, None)
     }
 
-    /// The same for a listener from [`syscalls::intercept`](crate::syscalls::intercept). All calls
-    /// other than `sync` and `syncfs` are sent to `forward`.
+    /// Handles syncs from a listener made by [`syscalls::intercept`](crate::syscalls::intercept),
+    /// and sends all other calls to `forward`.
     ///
     /// # Errors
-    /// If there are no more threads.
+    /// If the thread cannot be started.
     pub fn heed_calls(&self, caught: Caught, forward: Option<UnixStream>) -> Result<()> {
         let (shared, age) = (self.shared(), self.shared().age());
         let thread = std::thread::Builder::new().name("disk-syncs".into()).spawn(move || {
@@ -54,7 +54,7 @@ impl Disk {
 
 struct Heeder {
     shared: Arc<Shared>,
-    /// The age of the disk in which the mount began.
+    /// The disk's power cycle at mount time.
     age: u64,
     calls: Listener,
     init: UnixStream,
@@ -64,7 +64,8 @@ struct Heeder {
 impl Heeder {
     fn run(mut self) {
         while self.waits_for_call() {
-            // A call whose thread was killed meanwhile is gone: the next one, then.
+            // Receiving fails if the calling thread was killed meanwhile; just wait for the next
+            // call.
             match self.calls.receive() {
                 Ok(call) if [libc::SYS_sync, libc::SYS_syncfs].contains(&call.number) => {
                     self.heed(call)
@@ -73,13 +74,13 @@ impl Heeder {
                 Err(_) => {}
             }
         }
-        // A dying init closes its files before the kernel kills what is below it. Were `calls`
-        // closed by then, a waiting `sync` would return, and its program could answer a client.
+        // A dying init closes its files before the kernel kills its descendants. Keep `calls` open
+        // until then, or a blocked `sync` would return and its program could acknowledge a write.
         let left = Timespec::try_from(LAST_PROCESS_BOUND).expect("some seconds");
         let _ = poll(&mut [PollFd::new(&self.calls, PollFlags::empty())], Some(&left));
     }
 
-    /// `false` once the node's init is gone.
+    /// Blocks until a call is pending; returns `false` once the node's init has exited.
     fn waits_for_call(&self) -> bool {
         loop {
             let mut ends = [
@@ -97,7 +98,8 @@ impl Heeder {
         }
     }
 
-    /// Sends a call to the node's init, with the thread's number in the node's pid namespace.
+    /// Forwards a call to the node's init, with the thread ID translated into the node's PID
+    /// namespace.
     fn forward(&mut self, call: Call) {
         let status =
             fs::read_to_string(format!("/proc/{}/status", call.thread)).unwrap_or_default();
@@ -113,16 +115,16 @@ impl Heeder {
     fn heed(&mut self, call: Call) {
         let (can_fail, calls) = (call.number == libc::SYS_syncfs, self.calls.clone());
         if can_fail && !is_of_disk(call.thread, call.int(0)) {
-            // Another file system is meant, or none.
+            // The descriptor is invalid or belongs to another file system.
             return calls.pass_to_kernel(&call);
         }
-        // With its init the program ends, too.
+        // If the init has exited, the caller is about to be killed too.
         let Some(written) = self.write_back() else { return };
         let (shared, age) = (Arc::clone(&self.shared), self.age);
         let sync = move || {
             let synced = written.and_then(|()| shared.sync_whole(age));
-            // A program without power is never answered: `sync` cannot fail, so that it would
-            // take any answer for a promise. It waits until it is killed.
+            // After a power cut, leave the caller blocked until it is killed. `sync` cannot fail,
+            // so any response would imply that the data is durable.
             if synced.is_ok() || shared.age() == age {
                 let error = synced.err().filter(|_| can_fail);
                 let number = error.map(|error| error.raw_os_error().unwrap_or(libc::EIO));
@@ -132,7 +134,7 @@ impl Heeder {
         self.shared.when_synced(true, None, Box::new(sync));
     }
 
-    /// Has the node's init write back what the kernel holds; `None` if it is gone.
+    /// Asks the node's init to write back dirty pages; returns `None` if the init has exited.
     fn write_back(&mut self) -> Option<io::Result<()>> {
         let (files, mut done) = (self.shared.core().open_files(), [0]);
         paths::send(&mut self.init, &files).ok()?;
@@ -141,8 +143,8 @@ impl Heeder {
     }
 }
 
-/// Whether a descriptor of a process leads to the node's disk. Looked up by the mount's number, as
-/// asking the file itself would be a request to the disk.
+/// Returns whether a process's descriptor is on the simulated disk. It compares mount IDs, because
+/// querying the file would send a request to that disk.
 fn is_of_disk(pid: u32, descriptor: i32) -> bool {
     let look = || -> io::Result<bool> {
         let about = fs::read_to_string(format!("/proc/{pid}/fdinfo/{descriptor}"))?;
@@ -154,11 +156,11 @@ fn is_of_disk(pid: u32, descriptor: i32) -> bool {
         let mounts = fs::read_to_string(format!("/proc/{pid}/mountinfo"))?;
         Ok(flags & libc::O_PATH == 0 && is_disk(&mounts, field("mnt_id:")?))
     };
-    // A process that is gone needs no answer, and the kernel knows what it says of others.
+    // On error, let the kernel handle the call: the process is gone or the descriptor is invalid.
     look().unwrap_or(false)
 }
 
-/// Whether `mountinfo` says that the mount with this number is a disk of Squall's.
+/// Returns whether `mountinfo` lists `mount_id` as one of Squall's simulated disks.
 fn is_disk(mountinfo: &str, number: &str) -> bool {
     let mount = mountinfo.lines().find(|mount| mount.split(' ').next() == Some(number));
     mount

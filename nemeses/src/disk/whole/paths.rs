@@ -1,4 +1,5 @@
-//! Paths through a socket: their length in bytes, then each with a zero byte behind it.
+//! Sends lists of paths over a Unix socket: the total length in bytes, then the NUL-terminated
+//! paths.
 
 use std::ffi::OsString;
 use std::io::{self, Read, Write};

@@ -1,8 +1,8 @@
-//! Damage that nobody is told of: bits that flip at rest, writes that land elsewhere. No system of
-//! ours claims to survive it; those with checksums find it.
+//! Defines silent disk corruption: bit rot and misdirected writes. None of the bundled systems
+//! claims to survive it; those with checksums detect it.
 //!
-//! What is damaged stays damaged: the heal ends what does damage, and starts the node again, so
-//! that it reads what it has. It may refuse that.
+//! The corruption is permanent. Healing stops further corruption and restarts the node so that it
+//! reads its data again, and the node may then refuse to start.
 
 use std::num::NonZeroU32;
 
@@ -48,7 +48,7 @@ pub(in crate::fault) const MISDIRECTED_WRITE: FaultInfo = FaultInfo {
     },
 };
 
-/// The most bits that one fault flips: each stands in the history.
+/// Maximum number of bits that one fault flips; each flip is recorded in the history.
 const FLIPS_MAX: u32 = 10_000;
 
 /// Flips bits in durable data, once.

@@ -1,5 +1,5 @@
-//! Power failure: of one node, a minority, a majority or all at once; clean, or in the midst of an
-//! fsync.
+//! Defines power loss on one node, a minority, a majority or all nodes, either clean or during an
+//! fsync (torn write).
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -86,7 +86,7 @@ pub struct Torn {
 }
 
 impl Hits {
-    /// Half of the cuts hit one node; a quarter each a majority and all.
+    /// Generates a random scope: one node half of the time, a majority or all nodes a quarter each.
     fn draw(dice: &mut Dice<'_>) -> Hits {
         match dice.card(4) {
             0 => Hits::Majority(Several { order: dice.order(), leader: None }),
@@ -95,7 +95,7 @@ impl Hits {
         }
     }
 
-    /// How those that are hit are chosen; `None`: all of them are.
+    /// Returns the equivalent target choice, or `None` if all nodes lose power.
     fn choice(&self) -> Option<TargetChoice> {
         match self {
             Hits::One(target) => Some(target.clone()),
@@ -127,7 +127,7 @@ impl Hits {
         }
     }
 
-    /// Of so many members, how many lose their power.
+    /// Returns how many of `n_members` members lose power.
     pub(in crate::fault) fn n_hit(&self, n_members: usize) -> usize {
         self.choice().map_or(n_members, |choice| choice.n_hit(n_members))
     }
@@ -148,7 +148,7 @@ impl Hits {
         self.choice().map_or_else(Asks::default, |choice| choice.asks())
     }
 
-    /// Cuts the power of whoever is hit; at least one of them has to run.
+    /// Resolves the nodes that lose power. The fault is skipped unless at least one is running.
     fn resolve(&self, scene: &Scene<'_>, cut: impl Fn(&str) -> Cut) -> Result<Resolved, Skipped> {
         let choice = self.choice();
         let (nodes, down) = match &choice {
@@ -156,8 +156,8 @@ impl Hits {
                 let nodes = choice.settle(scene, unless_down(scene.now))?;
                 (nodes.clone(), nodes)
             }
-            // Who is already down loses what it had not synced, and stays down; nothing of it is
-            // seen to end.
+            // A node that is already down also loses its unsynced data and stays down, but is not
+            // listed as a target, because no exit can be observed.
             None => (
                 scene
                     .nodes
@@ -171,7 +171,7 @@ impl Hits {
         if nodes.is_empty() {
             return Err(Skipped("all nodes are already down".into()));
         }
-        // The bytes that prove a cut are written right before it.
+        // A power cut is verified with probe data written just before it.
         if let Some(node) = scene.disk_of(&down, Trouble::hides_a_power_cut) {
             return Err(Skipped(format!(
                 "another fault prevents the disk of {node} from storing data, so this fault \
@@ -194,7 +194,7 @@ impl Hits {
     }
 }
 
-/// What a family of power cuts says of its aim, by its field `hits`.
+/// Implements the targeting methods of `FaultBehaviour` by delegating to the field `hits`.
 macro_rules! aimed_by_hits {
     () => {
         fn target(&self) -> Option<&TargetChoice> {

@@ -1,8 +1,8 @@
-//! What a disk has to give: room, speed, and that it can be written at all.
+//! Defines the disk resource faults: a full disk, a read-only disk and limited throughput.
 //!
-//! They are the file system's own answers, so that they are the same for whoever may make no group
-//! and mount nothing. A control group's limit of I/O would not reach a node: what it writes goes to
-//! its disk of ours, which is served outside of its group.
+//! The FUSE file system implements them itself, so they need no privilege to create cgroups or
+//! mounts. A cgroup I/O limit would not affect a node anyway, because its disk is served by a
+//! process outside its cgroup.
 
 use std::num::NonZeroU64;
 
@@ -41,7 +41,7 @@ pub(in crate::fault) const DISK_RATE: FaultInfo = FaultInfo {
     needs: &[],
     nodes_min: 1,
     mechanism: Mechanism::Disks,
-    // From a busy shared volume to one that cannot keep up with a log.
+    // Ranges from a busy shared volume to one that cannot keep up with a write-ahead log.
     draw: |dice| {
         Fault::DiskRate(DiskRate {
             target: dice.target(),
@@ -50,7 +50,7 @@ pub(in crate::fault) const DISK_RATE: FaultInfo = FaultInfo {
     },
 };
 
-/// The fastest that is called a limit, in KiB/s: 16 GiB/s.
+/// Highest accepted throughput limit, in KiB/s (16 GiB/s).
 const KIB_PER_S_MAX: u64 = 16 << 20;
 
 /// Fills a disk, so that writes fail.

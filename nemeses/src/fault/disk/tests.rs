@@ -1,4 +1,4 @@
-//! What faults of disks come to, and what a plan may not say of them.
+//! Tests how disk faults are resolved, and which of their parameters are rejected.
 
 use super::damage::{BitRot, MisdirectedWrite};
 use super::power::{Hits, Power, Torn};
@@ -49,7 +49,7 @@ fn a_disk_fails_in_one_way_at_a_time_but_may_be_slow_beside() {
     assert_eq!(resolved(&slow, &now).unwrap().nodes, ["n1"]);
 }
 
-/// All that goes wrong with a disk and may end its node, on n1.
+/// Returns one state for each fault that stops the disk of n1 from storing data.
 fn failures() -> Vec<State> {
     let astray = MisdirectedWrite { target: any(), every: 4, seed: 9 };
     let broken = Eio { target: any(), operations: BTreeSet::from([Operation::Write]) };
@@ -64,7 +64,7 @@ fn failures() -> Vec<State> {
     faults.map(|fault| resolved(fault, &State::default()).unwrap().state).to_vec()
 }
 
-/// The bytes that prove a cut could not be left there.
+/// The probe data that verifies a power cut could not be stored on such a disk.
 #[test]
 fn no_power_is_cut_from_a_disk_that_keeps_no_bytes() {
     for failing in failures() {
@@ -92,7 +92,7 @@ fn disks_that_lie_are_not_told_to_lie() {
     );
 }
 
-/// The end of a lie is a power cut, proved by bytes that such a disk would not take.
+/// A lying fsync ends with a power cut, whose probe data a failing disk would not store.
 #[test]
 fn a_disk_that_lies_fails_in_no_other_way_and_one_that_fails_does_not_lie() {
     let lie = LyingFsync { order: nodes() };
@@ -127,7 +127,7 @@ fn a_disk_that_lies_fails_in_no_other_way_and_one_that_fails_does_not_lie() {
     assert_eq!(resolved(&lie, &slow).unwrap().state.disks.len(), 3);
 }
 
-/// It would change nothing, so that nothing could be seen of it.
+/// The milder limit would have no effect, so it could not be verified.
 #[test]
 fn a_disk_that_is_slower_already_is_not_slowed_by_a_milder_rate() {
     let rate = |kib_per_s| DiskRate { target: TargetChoice::Node("n1".into()), kib_per_s };

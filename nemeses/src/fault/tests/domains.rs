@@ -1,4 +1,4 @@
-//! Faults by failure domain: whom they hit, and what is no domain.
+//! Tests faults that target a failure domain: the links they affect, and invalid domains.
 
 use std::collections::BTreeSet;
 

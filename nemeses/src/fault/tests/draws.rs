@@ -1,4 +1,4 @@
-//! Drawing: the same from the same seed, everything that there is, nothing that is wrong.
+//! Tests that fault generation is deterministic, covers every variant and yields valid faults.
 
 use std::collections::BTreeMap;
 

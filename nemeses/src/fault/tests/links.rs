@@ -1,4 +1,4 @@
-//! Bad links: what a plan may say of them, and which links it comes to.
+//! Tests of link faults: their validation, and the links that they resolve to.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Tests of all kinds of faults together.
+//! Tests that span all fault kinds.
 
 mod domains;
 mod draws;

@@ -1,4 +1,4 @@
-//! What a plan may say, and what it comes to.
+//! Tests of the serialisation, validation and target resolution of faults.
 
 use std::collections::BTreeSet;
 

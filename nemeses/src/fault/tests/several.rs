@@ -1,4 +1,4 @@
-//! Faults that hit several nodes at once.
+//! Tests of faults that target a group of nodes: a minority or a majority.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ fn fault(value: serde_json::Value) -> Fault {
     serde_json::from_value(value).unwrap()
 }
 
-/// Resolved in a cluster of `n` nodes led by n1, of which these are down.
+/// Resolves `fault` in a cluster of `n` nodes whose leader is n1 and in which `down` are down.
 fn hit(fault: &Fault, n: usize, down: &[&str]) -> Result<Resolved, Skipped> {
     let now = State { down: down.iter().map(ToString::to_string).collect(), ..State::default() };
     let roles = Roles { leader: Some("n1".into()), ..Roles::default() };

@@ -1,4 +1,4 @@
-//! Faults by which nodes join that were not there at first.
+//! Tests of the faults that add spare nodes to the cluster.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Whoever was struck in an earlier run is struck again, whatever role they play.
+//! Tests that a replayed fault targets the recorded nodes, whatever their current roles are.
 
 use serde_json::json;
 

@@ -1,12 +1,12 @@
-//! Delay, jitter, order, duplicates and damage in user space: netfilter queues a link's packets to
-//! a thread of ours (NFQUEUE), which gives its verdict late, or never. For kernels without netem,
-//! where TUN devices are refused too.
+//! Emulates delay, jitter, reordering, duplication and corruption in user space, for kernels that
+//! have no netem and deny TUN devices. Netfilter passes a link's packets to a thread (NFQUEUE),
+//! which delays its verdict or drops them.
 //!
-//! What becomes of a packet is decided by the same code as on the switch ([`crate::switch::line`]),
-//! by chance from the run's seed; here a packet is held by the kernel, and only its number waits. A
-//! copy is sent by a raw socket of the router.
+//! The switch's link model ([`crate::switch::line`]) makes the decisions, from the run's seed. The
+//! kernel holds the packets, and the thread only schedules their IDs. Duplicates are sent through a
+//! raw socket on the router.
 //!
-//! - `queued`: decides and holds, without sockets and clock; `serve`: the thread
+//! `queued` is the scheduling logic, without sockets or clock; `serve` is the thread.
 
 mod queued;
 mod serve;
@@ -26,13 +26,13 @@ use crate::{Error, Result};
 use queued::QueuedPackets;
 use serve::{Order, QueueServer};
 
-/// Which queue of the router's namespace is ours; nobody else is there.
+/// The NFQUEUE number; nothing else uses queues in the router's namespace.
 pub(super) const NUMBER: u16 = 0;
 
-/// A turn of the thread takes microseconds.
+/// Timeout for the thread's reply; one iteration of its loop takes microseconds.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 
-/// The thread, and how to tell it something.
+/// A handle to the NFQUEUE thread.
 pub(super) struct Queue {
     orders: Option<SyncSender<Order>>,
     bell: OwnedFd,
@@ -40,7 +40,8 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// Binds the queue of the calling thread's network namespace and starts to answer for it.
+    /// Binds the NFQUEUE of the calling thread's network namespace and starts the thread that
+    /// serves it.
     pub(super) fn open(seed: u64) -> Result<Queue> {
         let bell = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)
             .map_err(Error::system("create an eventfd"))?;
@@ -60,7 +61,7 @@ impl Queue {
         Ok(Queue { orders: Some(orders), bell, thread: Some(thread) })
     }
 
-    /// Makes these the qualities of the links whose packets are queued; any other's pass at once.
+    /// Replaces the qualities of the queued links; packets of other links are accepted immediately.
     pub(super) fn apply(&self, links: &BTreeMap<AddressPair, Quality>) -> Result<()> {
         let (reply, answer) = sync_channel(1);
         let orders = self.orders.as_ref().expect("the channel is closed by drop alone");
@@ -78,7 +79,7 @@ impl Queue {
     }
 
     fn ring(&self) {
-        // A counter that is full rings as well.
+        // The write fails only if the eventfd counter is full, which also wakes the thread.
         let _ = rustix::io::write(self.bell.as_fd(), &1u64.to_ne_bytes());
     }
 }
@@ -88,7 +89,7 @@ impl Drop for Queue {
         self.orders = None;
         self.ring();
         if let Some(thread) = self.thread.take() {
-            // A panic of it was reported when it happened.
+            // A panic of the thread was already reported.
             let _ = thread.join();
         }
     }

@@ -1,4 +1,4 @@
-//! What becomes of queued packets: numbers and moments in, verdicts out.
+//! Schedules NFQUEUE verdicts from packet IDs and timestamps, without doing any I/O.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -9,17 +9,17 @@ use crate::links::AddressPair;
 use crate::switch::line::{Fate, Line, Passage};
 use crate::switch::packet::{VNET, layout, renew_checksum};
 
-/// Who gets the verdicts.
+/// The destination of NFQUEUE verdicts and duplicate packets.
 pub(super) trait Answer {
-    /// The packet goes on, changed or as it was.
+    /// Accepts packet `id`, replacing its content with `changed` if given.
     fn pass(&mut self, id: u32, changed: Option<&[u8]>) -> Result<()>;
-    /// It does not.
+    /// Drops packet `id`.
     fn drop(&mut self, id: u32) -> Result<()>;
-    /// One more of it goes on.
+    /// Sends an additional copy of a packet.
     fn copy(&mut self, packet: &[u8]) -> Result<()>;
 }
 
-/// The links, and the packets that wait.
+/// The state of the emulated links and the packets that await their verdict.
 #[derive(Debug)]
 pub(super) struct QueuedPackets {
     seed: u64,
@@ -30,7 +30,7 @@ pub(super) struct QueuedPackets {
     frame: Vec<u8>,
 }
 
-/// A packet that waits; of two that are due at once the one that came first goes first.
+/// A delayed packet, ordered by due time and then by arrival.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Held {
     due_ns: u64,
@@ -40,10 +40,10 @@ struct Held {
     outcome: Outcome,
 }
 
-/// What is to be handed over when it is due.
+/// The way in which a packet is delivered when it is due.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Outcome {
-    /// Its bytes, where the kernel's are not enough.
+    /// The packet's content, kept only if it is corrupted or duplicated.
     packet: Option<Vec<u8>>,
     changed: bool,
     twice: bool,
@@ -61,13 +61,13 @@ impl QueuedPackets {
         }
     }
 
-    /// When the next packet is due.
+    /// Returns the time at which the next delayed packet is due.
     pub(super) fn next_due_ns(&self) -> Option<u64> {
         self.waiting.peek().map(|held| held.0.due_ns)
     }
 
-    /// Puts other qualities in force. What waits on a link that delays less now is brought forward,
-    /// in order.
+    /// Replaces the link qualities. If a link's delay shrinks, its pending packets are rescheduled
+    /// earlier, in order.
     pub(super) fn turn(&mut self, links: BTreeMap<AddressPair, Quality>, now_ns: u64) {
         let before = std::mem::replace(&mut self.links, links);
         let healthy = Quality::default();
@@ -90,7 +90,7 @@ impl QueuedPackets {
         self.waiting = forward.collect();
     }
 
-    /// Takes a packet.
+    /// Handles a newly queued packet: accepts, drops or delays it according to its link's quality.
     pub(super) fn take(
         &mut self,
         id: u32,
@@ -133,7 +133,7 @@ impl QueuedPackets {
         }
     }
 
-    /// Hands over what is due. A cable that is cut loses what is in it.
+    /// Delivers the packets that are due, but drops those whose link has been cut in the meantime.
     pub(super) fn deliver_due(&mut self, now_ns: u64, out: &mut impl Answer) -> Result<()> {
         while self.next_due_ns().is_some_and(|due_ns| due_ns <= now_ns) {
             let Some(Reverse(held)) = self.waiting.pop() else { break };
@@ -147,7 +147,7 @@ impl QueuedPackets {
         Ok(())
     }
 
-    /// Turns the bits of the frame that are to be turned; says whether any was.
+    /// Flips the bits of the frame that `passage` selects; returns whether the frame changed.
     fn damage(&mut self, passage: Passage) -> bool {
         let payload = layout(&self.frame).and_then(|found| Some((found, found.payload?)));
         let forgery =
@@ -189,7 +189,7 @@ mod tests {
     const MS: u64 = 1_000_000;
     const PAIR: AddressPair = (Ipv4Addr::new(10, 0, 0, 1), Ipv4Addr::new(10, 0, 0, 2));
 
-    /// The verdicts in order: a number, and whether it passed; a copy has the number 0.
+    /// Records each verdict as (packet ID, accepted); a duplicate has ID 0.
     #[derive(Default)]
     struct Verdicts(Vec<(u32, bool)>, Vec<Vec<u8>>);
 

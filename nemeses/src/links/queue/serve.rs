@@ -1,5 +1,4 @@
-//! The thread that answers for the queue: waits for packets and for the next one that is due, and
-//! obeys.
+//! Runs the NFQUEUE thread, which waits for packets, due times and commands and sends the verdicts.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -17,29 +16,29 @@ use crate::links::AddressPair;
 use crate::netlink::queue::PacketQueue;
 use crate::{Error, Result};
 
-/// Other qualities, and where to say that they are in force.
+/// New link qualities, and a channel to acknowledge that they apply.
 pub(super) type Order = (BTreeMap<AddressPair, Quality>, SyncSender<()>);
 
-/// Datagrams of packets taken before the next look at the clock's due ones and at orders.
+/// Maximum number of netlink reads before the thread checks for commands again.
 const TURN: usize = 32;
 
-/// What the thread works with.
+/// The state of the NFQUEUE thread.
 pub(super) struct QueueServer {
     queued: QueuedPackets,
     verdicts: VerdictSender,
     inbox: Receiver<Order>,
-    /// Readable when something is in the inbox.
+    /// An eventfd that becomes readable when a command is in `inbox`.
     bell: OwnedFd,
     origin: Instant,
 }
 
-/// Where verdicts and copies go.
+/// Sends verdicts to the NFQUEUE and duplicates through a raw socket.
 struct VerdictSender {
     queue: PacketQueue,
     raw: OwnedFd,
 }
 
-/// A socket that sends whole IP packets, whoever their source says sends them.
+/// Opens a raw socket that sends complete IP packets with any source address.
 pub(super) fn raw_socket() -> Result<OwnedFd> {
     let family = AddressFamily::Inet;
     socket::socket(family, SockType::Raw, SockFlag::SOCK_CLOEXEC, socket::SockProtocol::Raw)
@@ -58,7 +57,7 @@ impl Answer for VerdictSender {
     fn copy(&mut self, packet: &[u8]) -> Result<()> {
         let Some(&[a, b, c, d]) = packet.get(16..20) else { return Ok(()) };
         let to = SockaddrIn::from(std::net::SocketAddrV4::new(Ipv4Addr::new(a, b, c, d), 0));
-        // A copy that finds no room is lost, as any packet is that meets a full device.
+        // If the send buffer is full, the duplicate is lost, like any packet at a full device.
         let _ = socket::sendto(self.raw.as_raw_fd(), packet, &to, MsgFlags::MSG_DONTWAIT);
         Ok(())
     }
@@ -81,9 +80,10 @@ impl QueueServer {
         }
     }
 
-    /// Answers until nobody can give orders any more. Then the kernel drops what still waits.
+    /// Serves the queue until the command channel closes; the kernel then drops the pending
+    /// packets.
     pub(super) fn run(mut self) {
-        // By default the kernel wakes us up to 50 us late, to save power.
+        // The default timer slack delays wake-ups by up to 50 us to save power.
         if let Err(error) = nix::sys::prctl::set_timerslack(1) {
             tracing::warn!(%error, "cannot reduce the timer slack; packet delays may be up to 50 us too long");
         }
@@ -100,7 +100,7 @@ impl QueueServer {
         }
     }
 
-    /// Once around; false if nobody is left to give orders.
+    /// Runs one iteration of the event loop; returns `false` if the command channel is closed.
     fn turn(&mut self) -> Result<bool> {
         self.wait()?;
         if !self.obey() {
@@ -122,7 +122,7 @@ impl QueueServer {
         Ok(true)
     }
 
-    /// Waits for the bell, a packet, or the next one that is due.
+    /// Waits for a command, a new packet or the next due time.
     fn wait(&self) -> Result<()> {
         let mut polled = [&self.verdicts.queue.as_fd(), &self.bell.as_fd()]
             .map(|fd| PollFd::from_borrowed_fd(*fd, PollFlags::IN));
@@ -136,20 +136,20 @@ impl QueueServer {
             Err(error) => return Err(Error::system("wait for queued packets")(error)),
         }
         if !polled[1].revents().is_empty() {
-            // Whatever its count was; reading sets it back.
+            // Reading resets the eventfd; its value is irrelevant.
             let _ = rustix::io::read(self.bell.as_fd(), &mut [0u8; 8]);
         }
         Ok(())
     }
 
-    /// Does what it is told; false if nobody is left to tell.
+    /// Applies all pending commands; returns `false` if the channel is closed.
     fn obey(&mut self) -> bool {
         loop {
             match self.inbox.try_recv() {
                 Ok((links, reply)) => {
                     let now_ns = self.now_ns();
                     self.queued.turn(links, now_ns);
-                    // Whoever asked and gave up does not miss the answer.
+                    // Ignore errors: the caller may have timed out.
                     let _ = reply.send(());
                 }
                 Err(TryRecvError::Empty) => return true,

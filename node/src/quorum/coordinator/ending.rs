@@ -1,5 +1,5 @@
-//! How an operation ends: its outcome, its last trace line, and what is left of a put that not every
-//! home replica has acknowledged.
+//! Completes coordinated operations: builds the result, writes the final trace event, and follows
+//! up on puts that some home replicas have not acknowledged.
 
 use super::{Coordinator, NS_PER_MS, Open};
 use crate::bugs::Bug;
@@ -12,8 +12,8 @@ use crate::quorum::outgoing::Outgoing;
 use crate::quorum::work::{Trail, Work};
 use crate::trace::TraceEvent;
 
-/// Trails at most, and their bytes. With a home replica away every put leaves one; what finds no
-/// place is left to anti-entropy.
+/// Limits on the number and total size of lingering puts. While a home replica is unreachable every
+/// put lingers; anti-entropy repairs those that exceed the limits.
 const TRAILS_MAX: usize = 4096;
 const TRAIL_BYTES_MAX: usize = 32 << 20;
 
@@ -44,7 +44,8 @@ impl Coordinator {
         self.finish(now, number, open, outcome, out);
     }
 
-    /// A put whose value may have left is unknown; everything else certainly changed nothing.
+    /// Returns the result of a timed-out operation: indeterminate for a put whose value may have
+    /// been sent, otherwise a definite failure.
     pub(super) fn timed_out(&self, open: &Open) -> Outcome {
         let QuorumConfig { r, w, .. } = self.config;
         let ms = open.timeout_ms;
@@ -80,7 +81,7 @@ impl Coordinator {
         }
     }
 
-    /// Closes an operation: trace, then reply.
+    /// Completes an operation: writes the trace event, then replies to the client.
     pub(super) fn finish(
         &mut self,
         now: Now,
@@ -114,8 +115,8 @@ impl Coordinator {
         self.follow_up(now, number, &open.work, name == "ok");
     }
 
-    /// What home replicas have not acknowledged of an answered put: they have a little longer if
-    /// all went well.
+    /// Handles the home replicas that have not acknowledged a completed put. After a success they
+    /// get one more call timeout; otherwise they get hints immediately.
     fn follow_up(&mut self, now: Now, number: u64, work: &Work, went_well: bool) {
         let Work::Put(put) = work else { return };
         let Some((cell, missing)) =
@@ -143,8 +144,8 @@ impl Coordinator {
         }
     }
 
-    /// Leaves to the core what these nodes have not acknowledged. This node itself needs no hint:
-    /// its own log is late, not lost.
+    /// Queues hints for the `missing` replicas. This node needs no hint for itself, because its own
+    /// log write is only late, not lost.
     pub(super) fn leave(&mut self, key: &Text, cell: &Cell, missing: &[NodeIndex]) {
         for home in missing.iter().filter(|home| **home != self.config.me) {
             let stored = cell.iter().map(|stored| (*home, key.clone(), stored.clone()));
@@ -152,7 +153,7 @@ impl Coordinator {
         }
     }
 
-    /// An answered put was acknowledged once more.
+    /// Records a late acknowledgement of a lingering put. Returns false if there is no such put.
     pub(super) fn on_trail(&mut self, from: NodeIndex, number: u64) -> bool {
         let Some(trail) = self.trails.get_mut(&number) else { return false };
         trail.missing.retain(|home| *home != from);

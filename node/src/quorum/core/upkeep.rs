@@ -1,4 +1,5 @@
-//! What a node does of its own accord: hints, repairs, and the reaping of tombstones.
+//! Background maintenance of a quorum node: hinted handoff, anti-entropy repairs and tombstone
+//! purging.
 
 use super::QuorumCore;
 use crate::bugs::Bug;
@@ -16,10 +17,10 @@ use crate::version::Version;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// Hints collected for one node at once at most; the next ones follow as these are acknowledged.
+/// Maximum number of hints sent to one node at a time; more follow as these are acknowledged.
 const PUSHES_AT_ONCE: usize = 64;
 
-/// Whether this node and the peer both keep a key.
+/// Returns whether this node and `peer` are both home replicas of `key`.
 fn are_homes(ring: &Ring, config: &QuorumConfig, key: &Text, peer: NodeIndex) -> bool {
     if config.n >= config.members.count() {
         return true;
@@ -29,7 +30,7 @@ fn are_homes(ring: &Ring, config: &QuorumConfig, key: &Text, peer: NodeIndex) ->
 }
 
 impl QuorumCore {
-    /// Keeps for home replicas what they have not acknowledged.
+    /// Stores hints for the writes that home replicas have not acknowledged.
     pub(super) fn keep_hints(&mut self, out: &mut Outgoing<'_>) {
         for (to, key, stored) in self.coordinator.take_unacknowledged() {
             let disk = (&self.config.members, &mut self.log);
@@ -37,7 +38,7 @@ impl QuorumCore {
         }
     }
 
-    /// What is due by time alone.
+    /// Runs the maintenance tasks that are due.
     pub(super) fn keep_up(&mut self, now: Now, out: &mut Outgoing<'_>) {
         self.pushes.keep_time(now.mono_ns);
         if !self.hints.is_empty() && self.hints_due_ns <= now.mono_ns {
@@ -89,7 +90,8 @@ impl QuorumCore {
         }
     }
 
-    /// A key may hold a tombstone now: whoever is to let it go looks at it later.
+    /// Schedules `key` for purging if it holds only a tombstone and this node is responsible for
+    /// it.
     pub(super) fn watch_tombstone(&mut self, now: Now, key: &Text) {
         if self.replica.read(key).is_none_or(|cell| cell.tombstone().is_none()) {
             return;
@@ -131,7 +133,7 @@ impl QuorumCore {
         }
     }
 
-    /// Sends a peer what is held of a key, if both keep it.
+    /// Sends the local siblings of `key` to a peer, if both nodes replicate the key.
     pub(super) fn repair(&mut self, now: Now, to: NodeIndex, key: &Text, out: &mut Outgoing<'_>) {
         if !are_homes(&self.ring, &self.config, key, to) {
             return;
@@ -141,7 +143,7 @@ impl QuorumCore {
         }
     }
 
-    /// Sends a value of this node's own accord, if there is room for it now.
+    /// Sends a hint or repair write, unless the limits on in-flight background writes forbid it.
     fn push(
         &mut self,
         now: Now,

@@ -1,5 +1,5 @@
-//! What is done to a simulated cluster: nodes start, die, stop and go on, clocks are moved, links
-//! are cut and healed.
+//! Controls a simulated cluster: starts, kills, pauses and resumes nodes, sets their clocks, and
+//! cuts and heals links.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::core::{Core, Event};
 use crate::members::NodeIndex;
 
 impl<C: Core> Cluster<C> {
-    /// Starts a node that is down: its next life, with whatever its disk holds.
+    /// Starts the next incarnation of a node from its disk. Does nothing if the node is up.
     pub fn start(&mut self, at: NodeIndex) {
         let core_life = self.node(at).life + 1;
         let core = (self.make)(at, core_life);
@@ -33,23 +33,21 @@ impl<C: Core> Cluster<C> {
         }
     }
 
-    /// Ends a node's process and takes its power away: of what it wrote and did not sync, the disk
-    /// keeps what it likes.
+    /// Kills a node as in a power loss: an arbitrary part of its unsynced writes is lost.
     pub fn kill(&mut self, at: NodeIndex) {
         if self.node_mut(at).process.take().is_some() {
             self.nodes[usize::from(at.0)].disk.crash(&mut self.disks);
         }
     }
 
-    /// Stops a node's process: it does nothing, and what arrives waits. The disk goes on.
+    /// Pauses a node's process and queues its inputs. An fsync in progress still completes.
     pub fn pause(&mut self, at: NodeIndex) {
         if let Some(process) = &mut self.node_mut(at).process {
             process.pause();
         }
     }
 
-    /// Continues a paused node: first it takes what arrived meanwhile, then it finds its timers
-    /// late.
+    /// Resumes a paused node, which handles its queued inputs and then its overdue timers.
     pub fn resume(&mut self, at: NodeIndex) {
         if !self.is_paused(at) {
             return;
@@ -60,24 +58,23 @@ impl<C: Core> Cluster<C> {
             self.deliver(at, inbound);
         }
         self.wake_later(at);
-        // Its peers heard nothing from it and have dropped their links; they dial again.
+        // Peers drop their links to a silent node, so they reconnect now.
         for peer in self.nodes().filter(|peer| *peer != at) {
             self.link_up(at, peer);
         }
     }
 
-    /// What a true wall clock shows now, in ns since 1970.
+    /// Returns the unskewed wall-clock time, in ns since 1970.
     pub fn true_wall_ns(&self) -> u64 {
         EPOCH_NS + self.now_ns
     }
 
-    /// What a node's wall clock shows now.
+    /// Returns the time on a node's wall clock, in ns since 1970.
     pub fn wall_ns(&self, at: NodeIndex) -> u64 {
         (self.node(at).wall_clock)(self.true_wall_ns())
     }
 
-    /// Gives a node another wall clock than it has from its world: it says what it shows at a true
-    /// time. It outlives the node's lives.
+    /// Replaces a node's wall clock with a function of the true time. It persists across restarts.
     pub fn set_wall_clock(&mut self, at: NodeIndex, wall_clock: impl Fn(u64) -> u64 + 'static) {
         self.node_mut(at).wall_clock = Box::new(wall_clock);
     }

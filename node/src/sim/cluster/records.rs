@@ -1,4 +1,4 @@
-//! What the nodes of a simulated cluster write into their traces, and the digest of it.
+//! Records the trace events of simulated nodes and feeds them into the run's digest.
 
 use super::super::trace::TraceEntry;
 use super::Cluster;
@@ -7,7 +7,7 @@ use crate::members::NodeIndex;
 use crate::trace::TraceEvent;
 
 impl<C: Core> Cluster<C> {
-    /// An event of the core's own: it counts in the digest, too.
+    /// Adds an event emitted by a core to the digest and, if traces are kept, to the node's trace.
     pub(super) fn record(&mut self, at: NodeIndex, event: TraceEvent) {
         self.digest.take(&(at, self.node(at).life));
         self.digest.take(&event);
@@ -17,8 +17,8 @@ impl<C: Core> Cluster<C> {
         }
     }
 
-    /// What the trace shall say of a message that leaves. The frame's own stamp: it is this event
-    /// that the receiver's stamps must exceed.
+    /// Traces an outgoing message. The event uses the frame's Lamport timestamp, which the
+    /// receiver's timestamps must exceed.
     pub(super) fn record_sent(
         &mut self,
         from: NodeIndex,
@@ -35,7 +35,7 @@ impl<C: Core> Cluster<C> {
         }
     }
 
-    /// What the trace shall say of a message that arrived.
+    /// Traces an incoming message.
     pub(super) fn record_received(
         &mut self,
         at: NodeIndex,

@@ -1,4 +1,4 @@
-//! Requests of a script.
+//! Implements the script command `ask`, which sends a client request.
 
 use squall_node::core::{ClientRef, Event};
 use squall_node::members::Text;
@@ -44,7 +44,7 @@ impl World {
     }
 }
 
-/// `x` reads x, `x:1` writes 1 to it, `x+1` appends 1.
+/// Parses a micro-operation: `x` reads x, `x:1` writes 1 to x, and `x+1` appends 1 to x.
 fn part(word: &str) -> Part {
     if let Some((key, value)) = word.split_once(':') {
         return Part::Put { key: key.into(), value: value.into() };
@@ -55,7 +55,7 @@ fn part(word: &str) -> Part {
     }
 }
 
-/// `x*9` stands for nine x.
+/// Expands `x*9` to nine copies of `x`.
 fn repeated(word: &str) -> Text {
     match word.split_once('*') {
         Some((part, times)) => part.repeat(times.parse().unwrap()).into(),

@@ -1,4 +1,4 @@
-//! How events and nodes are printed in a script's output.
+//! Formats trace events and node states for a script's output.
 
 use std::fmt::Write;
 
@@ -9,7 +9,7 @@ use squall_node::trace::RaftEvent;
 
 use super::World;
 
-/// Kinds of events that `quiet` prints.
+/// The event kinds that are still printed in `quiet` mode.
 const DECISIONS: [&str; 9] = [
     "raft_start",
     "role",
@@ -51,7 +51,7 @@ impl World {
         self.output.push('\n');
     }
 
-    /// What the traces say about the logs.
+    /// Updates the runner's copy of a node's log terms from a trace event.
     pub(super) fn follow_log(&mut self, at: NodeIndex, event: &RaftEvent) {
         let log = self.logs.entry(at).or_default();
         match event {
@@ -90,7 +90,7 @@ impl World {
     }
 }
 
-/// The members of an event in the order in which the trace prints them.
+/// Returns an event's fields in the order in which the trace prints them.
 fn ordered(event: &RaftEvent) -> Vec<(String, Value)> {
     let text = serde_json::to_string(event).unwrap();
     let members: serde_json::Map<String, Value> = serde_json::from_str(&text).unwrap();

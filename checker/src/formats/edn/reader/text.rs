@@ -1,4 +1,4 @@
-//! Strings, regular expressions and characters.
+//! Parses EDN strings, regular expressions and character literals.
 
 use std::io::BufRead;
 
@@ -6,7 +6,7 @@ use super::{Reader, is_delimiter, shown};
 use crate::history::error::ReadError;
 
 impl<R: BufRead> Reader<R> {
-    /// The rest of a string whose quote was read at `place`.
+    /// Reads the rest of a string whose opening quote was at `start`.
     pub(super) fn text(&mut self, place: (u64, usize)) -> Result<String, ReadError> {
         let mut bytes = Vec::new();
         loop {
@@ -32,7 +32,7 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
-    /// The rest of a regular expression: only its end has a meaning to us.
+    /// Reads the rest of a regular expression verbatim, up to its closing quote.
     pub(super) fn pattern(&mut self, place: (u64, usize)) -> Result<String, ReadError> {
         let mut bytes = Vec::new();
         let mut escaped = false;
@@ -56,7 +56,7 @@ impl<R: BufRead> Reader<R> {
         ))
     }
 
-    /// What stands after a backslash in a string.
+    /// Reads the escape sequence after a backslash in a string.
     fn escape(&mut self, place: (u64, usize)) -> Result<char, ReadError> {
         let Some(byte) = self.peek()? else {
             return Err(self.unclosed(place));
@@ -82,7 +82,7 @@ impl<R: BufRead> Reader<R> {
         })
     }
 
-    /// Up to three octal digits.
+    /// Reads an octal escape of up to three digits.
     fn octal(&mut self) -> Result<char, ReadError> {
         let mut code = 0;
         for _ in 0..3 {
@@ -99,7 +99,7 @@ impl<R: BufRead> Reader<R> {
             .ok_or_else(|| self.edn("an octal escape must not be greater than 377"))
     }
 
-    /// `XXXX` after `\u`, and the `\uXXXX` after it if it takes two for one character.
+    /// Reads the `XXXX` after `\u`, and a second `\uXXXX` if the two form a surrogate pair.
     fn utf16(&mut self) -> Result<char, ReadError> {
         let first = self.hexadecimal()?;
         if let Some(character) = char::from_u32(first) {
@@ -134,8 +134,8 @@ impl<R: BufRead> Reader<R> {
         Ok(code)
     }
 
-    /// The rest of a character whose backslash was read at `place`. Its first character belongs to
-    /// it whatever it is: `\(`.
+    /// Reads the rest of a character literal whose backslash was at `start`. The first character
+    /// may be a delimiter, as in `\(`.
     pub(super) fn character(&mut self, place: (u64, usize)) -> Result<char, ReadError> {
         let mut bytes = Vec::new();
         while let Some(byte) = self.peek()? {

@@ -1,4 +1,4 @@
-//! Numbers, keywords and symbols: whatever ends where white space or a bracket begins.
+//! Parses EDN numbers, keywords and symbols, which all end at a delimiter.
 
 use std::io::BufRead;
 
@@ -7,13 +7,13 @@ use crate::formats::edn::Form;
 use crate::history::error::ReadError;
 
 impl<R: BufRead> Reader<R> {
-    /// Everything up to a delimiter.
+    /// Reads all bytes up to the next delimiter.
     pub(super) fn token(&mut self) -> Result<String, ReadError> {
         let place = (self.line, self.column);
         let mut bytes = Vec::new();
         while let Some(byte) = self.peek()?.filter(|&byte| !is_delimiter(byte)) {
             if self.left == 0 {
-                // The form is too long, which this says.
+                // The form is too long, so `bump` returns the error.
                 self.bump(byte)?;
             }
             let left = self.left;
@@ -22,14 +22,14 @@ impl<R: BufRead> Reader<R> {
             let end = at_hand.iter().position(|&byte| is_delimiter(byte));
             let length = end.unwrap_or(at_hand.len());
             bytes.extend_from_slice(&at_hand[..length]);
-            // No line ends within a token.
+            // A token never contains a newline, as `advance` requires.
             self.step_over(length);
             self.left -= length;
         }
         String::from_utf8(bytes).map_err(|_| self.edn_at(place, "this token is not valid UTF-8"))
     }
 
-    /// A number, keyword or symbol.
+    /// Reads a number, keyword, symbol, boolean or nil.
     pub(super) fn atom(&mut self, place: (u64, usize)) -> Result<Form, ReadError> {
         let token = self.token()?;
         let digits = token.trim_start_matches(['+', '-']);
@@ -69,7 +69,7 @@ fn number(token: &str) -> Option<Form> {
             Err(_) => Form::Big(whole.to_owned()),
         });
     }
-    // The address of `#object[java.lang.Object 0x1f "…"]`.
+    // Hexadecimal occurs in addresses, as in `#object[java.lang.Object 0x1f "…"]`.
     if let Some(digits) = token.strip_prefix("0x") {
         return digits
             .bytes()
@@ -87,7 +87,7 @@ fn number(token: &str) -> Option<Form> {
     is_float.then(|| token.parse().ok().map(Form::Float)).flatten()
 }
 
-/// Digits without a leading zero, which Clojure would take for octal.
+/// Returns whether `text` is a decimal integer without a leading zero, which is octal in Clojure.
 fn is_integer(text: &str) -> bool {
     let digits = text.strip_prefix('-').unwrap_or(text);
     !digits.is_empty()

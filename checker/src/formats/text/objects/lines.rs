@@ -1,27 +1,27 @@
-//! What stands on a line beside objects: comments, brackets, colours, and what tools put before
-//! each line.
+//! Classifies the text around JSON objects: comments, brackets, ANSI colours and log prefixes. Also
+//! finds the lines that need no reformatting.
 
 use std::sync::LazyLock;
 
 use memchr::memmem::Finder;
 
-/// What begins at a place between objects.
+/// The kind of text found between JSON objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Line {
-    /// The `[` around all objects.
+    /// The `[` that opens an array of all objects.
     Array,
-    /// So many bytes that set a colour, or mark the byte order.
+    /// An ANSI colour sequence or a byte order mark, with its length.
     Colour(usize),
     Comment,
-    /// So many bytes before an object: a time stamp, the name of a container.
+    /// A prefix before an object, such as a timestamp or a container name, with its length.
     Prefixed(usize),
-    /// Nothing of an object.
+    /// A log line without any JSON.
     OfLog,
-    /// Something that looks like a piece of an object.
+    /// A fragment of a malformed object.
     Broken,
 }
 
-/// What a line is from here on. It begins neither with white space nor with an object.
+/// Classifies the rest of a line, which must start with neither white space nor an object.
 pub(super) fn kind_of(line: &[u8], is_line_start: bool) -> Line {
     if let Some(length) = colour(line) {
         return Line::Colour(length);
@@ -29,7 +29,7 @@ pub(super) fn kind_of(line: &[u8], is_line_start: bool) -> Line {
     if line.starts_with("\u{feff}".as_bytes()) {
         return Line::Colour(3);
     }
-    // A fence of Markdown stands around what was copied from an issue.
+    // Text copied from an issue may be enclosed in a Markdown fence.
     if [&b"#"[..], b";", b"//", b"```"].iter().any(|begin| line.starts_with(begin)) {
         return Line::Comment;
     }
@@ -50,7 +50,8 @@ pub(super) fn kind_of(line: &[u8], is_line_start: bool) -> Line {
     if contains(line, b"\":") { Line::Broken } else { Line::OfLog }
 }
 
-/// How much stands before the line's first object, if that is nothing of an object itself.
+/// Returns the length of the log prefix before a line's first object; `None` if there is no prefix
+/// or it contains JSON.
 pub(super) fn prefix(line: &[u8]) -> Option<usize> {
     let begins = |place: usize| {
         matches!(line[place + 1..].trim_ascii_start().first(), Some(b'"' | b'}' | 0x1b) | None)
@@ -61,25 +62,25 @@ pub(super) fn prefix(line: &[u8]) -> Option<usize> {
     (is_apart && !line[..length].iter().any(|byte| b"\"{}".contains(byte))).then_some(length)
 }
 
-/// Whether one of these lines has something before its object.
+/// Returns whether any of these lines has a log prefix before its object.
 pub(in crate::formats) fn has_prefix(lines: &[u8]) -> bool {
     lines
         .split(|&byte| byte == b'\n')
         .any(|line| !line.trim_ascii_start().starts_with(b"{") && prefix(line).is_some())
 }
 
-/// The length of the sequence that a terminal takes for a colour, `ESC [ 3 1 m`. No text of JSON
-/// has one.
+/// Returns the length of a leading ANSI escape sequence such as `ESC [ 3 1 m`. Valid JSON never
+/// contains one.
 pub(super) fn colour(bytes: &[u8]) -> Option<usize> {
     let rest = bytes.strip_prefix(b"\x1b[")?;
     let end = rest.iter().position(|byte| (0x40..=0x7e).contains(byte))?;
     Some(end + 3)
 }
 
-/// How many lines these bytes are, if each begins and ends as an object does and none has a point.
-/// Many bytes are looked at side by side, so most files are known to be plain in no time.
+/// Counts the lines if each starts with `{`, ends with `}` and contains no `.`. The inner loop has
+/// no branches, so that it vectorises.
 fn simple_lines(bytes: &[u8]) -> Option<u64> {
-    /// Fewer than a byte can count.
+    /// Small enough that a `u8` can count the newlines in a block.
     const BLOCK: usize = 128;
     if !bytes.starts_with(b"{") || !bytes.ends_with(b"}\n") {
         return None;
@@ -103,8 +104,8 @@ fn simple_lines(bytes: &[u8]) -> Option<u64> {
     Some(lines)
 }
 
-/// How many bytes at the begin are lines with an object each, how many lines they are, and whether
-/// a whole number that is written as a fraction ended them.
+/// Measures the leading lines that hold one object each. Returns their bytes, their count, and
+/// whether an integer written as a float (`12.0`) ended the run.
 pub(super) fn plain_lines(bytes: &[u8]) -> (usize, u64, bool) {
     static FRACTION: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new(b".0"));
     let whole = memchr::memrchr(b'\n', bytes).map_or(0, |line_end| line_end + 1);

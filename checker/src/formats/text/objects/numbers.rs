@@ -1,11 +1,11 @@
-//! Whole numbers that were written as fractions: `12.0`, `1e3`. Spreadsheets, pandas and JavaScript
-//! write them for integers.
+//! Recognises integers that are written as floats, such as `12.0` or `1e3`. Spreadsheets, pandas
+//! and JavaScript write integers this way.
 
-/// Most digits of an integer that is made so: all of these fit 64 bits.
+/// Maximum digits of a converted integer, so that it always fits 64 bits.
 const DIGITS_MAX: usize = 18;
 
-/// The integer that this number of JSON is; `None` if it is one already, is not whole, or is too
-/// large.
+/// Converts a JSON float with an integral value to integer text. Returns `None` if the number is
+/// already an integer, has a fractional part, or is too large.
 pub(in crate::formats) fn whole(number: &[u8]) -> Option<String> {
     let number = std::str::from_utf8(number).ok()?;
     let (sign, digits) = match number.strip_prefix('-') {

@@ -1,4 +1,4 @@
-//! Where a JSON object ends, looked for while the file is read.
+//! Finds the end of a JSON object incrementally, as the file is read.
 
 use std::borrow::Cow;
 
@@ -6,22 +6,22 @@ use super::lines::colour;
 use super::numbers::{fraction, whole};
 use crate::scanner::text_length;
 
-/// What is known of an object whose begin was read.
+/// The state of the search for the end of one JSON object.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Scan {
-    /// How many of its bytes were looked at; all of them once it is whole.
+    /// Number of bytes scanned, which is the object's length once it is complete.
     pub(super) length: usize,
     depth: usize,
     in_text: bool,
-    /// How many line ends stand in it.
+    /// Number of newlines in the object.
     pub(super) lines: u64,
-    /// Whether there are numbers with a point or an exponent.
+    /// Whether the object has a number with a decimal point or an exponent.
     pub(super) has_floats: bool,
-    /// Whether colours of a terminal stand in it.
+    /// Whether the object contains ANSI colour sequences.
     pub(super) has_colours: bool,
 }
 
-/// What was found.
+/// Whether the scanner has reached the end of the object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scanned {
     Whole,
@@ -29,7 +29,7 @@ pub(super) enum Scanned {
 }
 
 impl Scan {
-    /// Goes on where it stopped. `bytes` begin with the object, and with all that was seen before.
+    /// Resumes the scan. `bytes` must start at the object and include everything scanned so far.
     pub(super) fn go_on(&mut self, bytes: &[u8]) -> Scanned {
         while self.length < bytes.len() {
             if self.in_text {
@@ -41,7 +41,7 @@ impl Scan {
                 match rest[stop] {
                     b'"' => self.in_text = false,
                     b'\n' => self.lines += 1,
-                    // What is escaped may not have been read yet.
+                    // The escaped character has not been read yet.
                     _ if stop + 1 == rest.len() => {
                         self.length += stop;
                         return Scanned::Unfinished;
@@ -78,8 +78,8 @@ impl Scan {
         Scanned::Unfinished
     }
 
-    /// The object on one line and without colours. Whole numbers are integers, but a value that is
-    /// written as a fraction keeps that it was one.
+    /// Returns the object on one line and without ANSI colours. Integral floats become integers,
+    /// except that an operation's value is tagged as having been a float.
     pub(super) fn flat<'a>(&self, object: &'a [u8]) -> Cow<'a, [u8]> {
         if self.lines == 0 && !self.has_floats && !self.has_colours {
             return Cow::Borrowed(object);

@@ -1,5 +1,5 @@
-//! Histories without times: their order is the order of the lines, and of the indices where there
-//! are some.
+//! Adds synthetic timestamps to histories that have none. Events keep their line order, which must
+//! agree with their `index` fields if they have any.
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -7,7 +7,7 @@ use serde::de::IgnoredAny;
 use crate::formats::text::Findings;
 use crate::history::moments::STEP_NS;
 
-/// Gives each line a time.
+/// Adds an increasing synthetic timestamp to each event line.
 #[derive(Debug)]
 pub(super) struct Untimed {
     next_ns: u64,
@@ -24,7 +24,7 @@ struct Fields {
 }
 
 impl Untimed {
-    /// Whether the history that begins with this object has no times.
+    /// Returns an inserter if the first object of a history is an event without a time.
     pub(super) fn of_first(object: &[u8], findings: &Findings) -> Option<Untimed> {
         let fields: Fields = serde_json::from_slice(object).ok()?;
         if fields.kind.is_none() || fields.process.is_none() || fields.time.is_some() {
@@ -37,12 +37,12 @@ impl Untimed {
         Some(Untimed { next_ns: 0, last_index: None })
     }
 
-    /// The object with a time.
+    /// Returns the object with a `time` field added.
     ///
     /// # Errors
-    /// With what is wrong, if it has one already, or stands in the wrong place.
+    /// Fails if the object already has a time, or its `index` is out of order.
     pub(super) fn timed(&mut self, object: &[u8]) -> Result<Vec<u8>, String> {
-        // What is no object of this kind is refused by the reader.
+        // Leave malformed objects for the reader to reject.
         let Ok(fields) = serde_json::from_slice::<Fields>(object) else {
             return Ok(object.to_vec());
         };

@@ -1,8 +1,8 @@
-//! A small counterexample for a model of which nothing is known but its steps.
+//! Shrinks a counterexample for a black-box model.
 //!
-//! Operations cannot be dropped: without its write, a correct read looks wrong. Instead they are
-//! relaxed, so that they may take effect or not, which only ever allows more orders. The operations
-//! that cannot be relaxed contradict each other whatever the others did.
+//! Operations cannot be dropped, because a correct read looks wrong without its write. They are
+//! relaxed instead: made optional, which can only allow more orders. The operations that cannot be
+//! relaxed conflict regardless of what the others did.
 
 use rustc_hash::FxHashSet;
 
@@ -12,38 +12,38 @@ use super::search::{Checkpoint, Progress, SearchResult, checkpoints, search, sta
 use super::transitions::{INITIAL, Transitions};
 use crate::linearizability::budget::Meter;
 
-/// How many of the operations that returned last are relaxed one by one.
+/// Number of last-returning operations that are relaxed individually.
 const WINDOW: usize = 16;
 
-/// Most operations before the window for which it is tried to relax them all.
+/// Maximum number of operations before the window that shrinking tries to relax all at once.
 const EARLIER_MAX: usize = 500;
 
-/// One attempt may take this fraction of the effort that is left.
+/// One relaxation attempt may use the remaining budget divided by this number.
 const ATTEMPT_SHARE: u64 = 4;
 
-/// Most states that are quoted.
+/// Maximum number of model states quoted in a counterexample.
 const STATES_MAX: usize = 3;
 
-/// Why a partition has no order. Operations are indices in the history.
+/// Evidence that a partition has no linearization. Operations are indices into the history.
 pub(crate) struct Counterexample {
-    /// The name of the partition.
+    /// Display name of the partition.
     pub(crate) partition: String,
-    /// The first operation that no order includes by the time it returns.
+    /// The first operation that cannot be linearized before it returns.
     pub(crate) stuck: usize,
-    /// When it returned.
+    /// Return time of `stuck`.
     pub(crate) certain_ns: u64,
-    /// The operations to show, `stuck` among them.
+    /// The operations to show in the witness, including `stuck`.
     pub(crate) operations: Vec<usize>,
-    /// How many of the first operations to return are also needed for the contradiction.
+    /// Number of earliest-returning operations that the conflict also depends on.
     pub(crate) assumed: usize,
-    /// Some of the states in which `stuck` was due, and illegal.
+    /// A sample of the states in which the model rejected `stuck`.
     pub(crate) states: Vec<String>,
-    /// How many such states there are.
+    /// Total number of states in which the model rejected `stuck`.
     pub(crate) state_count: usize,
 }
 
 impl Counterexample {
-    /// Explains a search that has found no order beyond the item `stuck`.
+    /// Builds the counterexample for a search that could not linearize the item `stuck`.
     pub(super) fn of(
         partition: String,
         problem: &Problem<u32>,
@@ -60,7 +60,7 @@ impl Counterexample {
         let stands_alone = earlier.is_empty()
             || earlier.len() <= EARLIER_MAX && relaxation.extend(earlier, transitions, &shrinking);
         if !stands_alone {
-            // This repeats a part of the search that has succeeded, without asking the model.
+            // This repeats part of the completed search, so every transition is already cached.
             let found = checkpoints(&cut, window[0], transitions, &meter.at_most(u64::MAX));
             let mut later = window.to_vec();
             later.extend((0..).zip(&cut.items).filter(|it| !it.1.is_required()).map(|it| it.0));
@@ -69,8 +69,8 @@ impl Counterexample {
         let assumed = if stands_alone { 0 } else { earlier.len() };
         let stuck = problem.items[stuck as usize];
         let mut operations = vec![stuck.place as usize];
-        // The last one of the window is the stuck one. Runs of the others are relaxed together
-        // where that is possible, the earliest first.
+        // The window ends with the stuck item. Relax runs of the others together where possible,
+        // earliest first.
         let mut runs = vec![&window[..window.len() - 1]];
         while let Some(run) = runs.pop() {
             if run.is_empty() || relaxation.extend(run, transitions, &shrinking) {
@@ -81,7 +81,7 @@ impl Counterexample {
                 _ => runs.extend([&run[run.len() / 2..], &run[..run.len() / 2]]),
             }
         }
-        // Where the state comes from, if nothing else shows it.
+        // If only the stuck operation remains, also show the last one that changed the state.
         if operations.len() == 1 {
             operations.extend(state_changes(&progress.order).last());
         }
@@ -100,17 +100,17 @@ impl Counterexample {
     }
 }
 
-/// Operations that may be skipped, while the problem still has no order.
+/// A growing set of operations that can be made optional without making the problem linearizable.
 struct Relaxation<'a> {
     cut: &'a Problem<u32>,
     relaxed: FxHashSet<u32>,
-    /// Where the earlier operations stay required: the configurations after them, and the other
-    /// items. So a long history is not searched from its beginning for each attempt.
+    /// If the earlier operations stay required: the configurations after them, and the remaining
+    /// items. This avoids searching a long history from the start in each attempt.
     resumed: Option<(Vec<Checkpoint>, Vec<u32>)>,
 }
 
 impl Relaxation<'_> {
-    /// Relaxes these items too, if there is certainly no order even then.
+    /// Also relaxes `items` if the problem provably stays non-linearizable. Returns whether it did.
     fn extend(
         &mut self,
         items: &[u32],

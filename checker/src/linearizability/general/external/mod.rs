@@ -1,8 +1,9 @@
-//! Linearizability by an [`ExternalModel`], of which nothing is known but its steps.
+//! Checks linearizability against an [`ExternalModel`], a black box that exposes only its
+//! transitions.
 //!
-//! It has a search of its own, because such a model may be nondeterministic, is asked in batches
-//! and may stop answering. Partitions are searched one after another, in rounds of growing effort,
-//! so that a hard one does not hide the violation of an easy one.
+//! Such a model needs its own search, because it may be nondeterministic, is queried in batches and
+//! may stop responding. Partitions are searched sequentially, in rounds of growing budget, so that
+//! a hard partition does not hide a violation in an easy one.
 
 mod counterexample;
 mod partitions;
@@ -23,27 +24,27 @@ use crate::history::operation::Outcome;
 use crate::linearizability::budget::{Ended, Meter};
 use crate::model::ExternalModel;
 
-/// The [`ModelResult::algorithm`] of everything that is checked here.
+/// The [`ModelResult::algorithm`] reported for every partition checked by this module.
 pub(crate) const ALGORITHM: &str = "search with a model program";
 
-/// Configurations for each operation in the first round; enough where little is concurrent.
+/// First-round budget in configurations per operation, enough for low concurrency.
 const FIRST_ROUND_PER_OPERATION: u64 = 256;
 
-/// How many times more effort each round gets than the one before.
+/// Factor by which the budget grows from one round to the next.
 const ROUND_FACTOR: u64 = 8;
 
-/// What a check found.
+/// Result of checking a history against an external model.
 #[derive(Default)]
 pub(crate) struct ExternalCheck {
-    /// One for each partition, in the order of their first operations.
+    /// One result per partition, in the order of their first operations.
     pub(crate) results: Vec<ModelResult>,
-    /// The violation that was certain first.
+    /// The violation that became certain first, if any.
     pub(crate) counterexample: Option<Counterexample>,
-    /// The index of a failed operation that changes the state in an order that was found.
+    /// Index of a failed operation that changes the state in one of the linearizations found.
     pub(crate) failure_with_effect: Option<usize>,
 }
 
-/// Checks every partition of a history.
+/// Checks every partition of `history` against the external `model`.
 pub(crate) fn check_external(
     history: &History,
     model: &mut dyn ExternalModel,
@@ -65,7 +66,7 @@ pub(crate) fn check_external(
     let Some(initial) = initial else { return check };
     let mut open: Vec<usize> = (0..partitions.len()).collect();
     let mut effort = FIRST_ROUND_PER_OPERATION;
-    // A violation decides the verdict, so it is not worth waiting for hard partitions.
+    // One violation decides the verdict, so do not wait for the hard partitions.
     while !open.is_empty() && check.counterexample.is_none() {
         let is_alone = open.len() == 1;
         open.retain(|&index| {
@@ -131,8 +132,8 @@ impl ExternalCheck {
     }
 }
 
-/// No two operations are interchangeable, since the model sees their times and processes. So each
-/// is a class of its own, named by its index in the history.
+/// Builds the search problem for `operations`. The model sees their times and processes, so no two
+/// are interchangeable: each is its own class, identified by its history index.
 fn problem_of(history: &History, operations: &[u32]) -> Problem<u32> {
     let item = |&place: &u32| {
         let (invoked_ns, returned_ns) = interval(history, &history.operations[place as usize]);

@@ -1,31 +1,32 @@
-//! Splits a history into the partitions that an external model names.
+//! Splits a history into the partitions that an external model defines.
 
 use crate::history::History;
 use crate::history::names::Names;
 use crate::model::{ExternalModel, Value, operation_json};
 
-/// Operations in one question to the model.
+/// Number of operations per partitioning request to the model.
 const BATCH: usize = 512;
 
-/// Most keys in the name of a partition.
+/// Maximum number of keys listed in a partition's name.
 const KEYS_NAMED_MAX: usize = 8;
 
-/// Operations that share one state.
+/// A group of operations that act on the same model state.
 pub(super) struct Partition {
-    /// Its keys, `a, b`; empty for the whole history.
+    /// The partition's keys, as in `a, b`, or empty for the whole history.
     pub(super) name: String,
     /// Indices in [`History::operations`], ascending.
     pub(super) operations: Vec<u32>,
 }
 
-/// The history as one partition, unless it is empty.
+/// Returns the whole history as one partition, or no partition if it is empty.
 pub(super) fn whole(history: &History) -> Vec<Partition> {
     let operations: Vec<u32> = (0..history.operations.len() as u32).collect();
     let has_any = !operations.is_empty();
     has_any.then_some(Partition { name: String::new(), operations }).into_iter().collect()
 }
 
-/// The partitions in the order of their first operations; `None` if the model does not answer.
+/// Returns the partitions in order of their first operations, or `None` if the model does not
+/// respond.
 pub(super) fn split(history: &History, model: &mut dyn ExternalModel) -> Option<Vec<Partition>> {
     let mut numbers = Names::default();
     // A union-find forest over the keys.

@@ -1,11 +1,10 @@
-//! Depth-first search for an order of one partition, for a nondeterministic model.
+//! Searches depth-first for a linearization of one partition under a nondeterministic model.
 //!
-//! As in the [general search](super::super::search), a configuration is the state and the set of
-//! linearized operations, and the required ones among them are stored as a 128-bit hash. The
-//! optional ones (of unknown outcome) are stored exactly: a configuration is skipped if another one
-//! with the same hash has used a subset of its optional operations, since that one can do all that
-//! it can. All optional steps from a configuration are recorded before any is followed, so that
-//! small subsets are known first.
+//! As in the [general search](super::super::search), a configuration is the state plus the set of
+//! linearized operations. Required operations are stored as a 128-bit hash, and optional
+//! (indeterminate) ones exactly. A configuration is skipped if another with the same hash used a
+//! subset of its optional operations, and so dominates it. All optional steps from a configuration
+//! are recorded before any is followed, so that small subsets are seen first.
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
@@ -15,14 +14,14 @@ use super::super::search::number;
 use super::transitions::{INITIAL, Transitions};
 use crate::linearizability::budget::{Ended, Meter};
 
-/// Required operations that are asked about at once. Most often the first or second one fits.
+/// Number of required candidates sent to the model at once. The first or second usually fits.
 const LOOKAHEAD: usize = 4;
 
-/// Salts of the hashes of operations and of states.
+/// Hash salts that keep operation ids and state ids apart.
 const OPERATIONS: u64 = 1;
 const STATES: u64 = 2;
 
-/// The end of a list of [`Link`]s.
+/// Index that terminates a list of [`ListLink`]s.
 const END: u32 = u32::MAX;
 
 pub(super) enum SearchResult {
@@ -31,33 +30,33 @@ pub(super) enum SearchResult {
     Ended(Ended, Progress),
 }
 
-/// An operation, by its index in the history, and the state after it.
+/// One step of a linearization: an operation's history index and the resulting state.
 #[derive(Clone, Copy)]
 pub(super) struct Step {
     pub(super) operation: u32,
     pub(super) state: u32,
 }
 
-/// The furthest point that any order has reached.
+/// The furthest point in the history that the search has linearized.
 #[derive(Default)]
 pub(super) struct Progress {
-    /// An order of everything that returned before `next_due`.
+    /// A linearization of every operation that returned before `next_due`.
     pub(super) order: Vec<Step>,
-    /// The item that returns next and is not in `order`.
+    /// The earliest-returning item that is not in `order`.
     pub(super) next_due: Option<u32>,
-    /// The states of all orders that came this far.
+    /// The final states of all linearizations that reached this point.
     pub(super) states: FxHashSet<u32>,
 }
 
-/// The indices of the operations that change the state in an order.
+/// Returns the indices of the operations in `order` that change the state.
 pub(super) fn state_changes(order: &[Step]) -> impl Iterator<Item = usize> {
     let before = std::iter::once(INITIAL).chain(order.iter().map(|step| step.state));
     let changes = order.iter().zip(before).filter(|(step, before)| step.state != *before);
     changes.map(|(step, _)| step.operation as usize)
 }
 
-/// Searches for an order from a state. A required operation for which `may_skip` holds takes effect
-/// within its interval or not at all.
+/// Searches for a linearization starting in `state`. A required operation for which `may_skip`
+/// holds takes effect within its interval or not at all.
 pub(super) fn search(
     problem: &Problem<u32>,
     state: u32,
@@ -73,15 +72,15 @@ pub(super) fn search(
     }
 }
 
-/// A configuration from which a search can go on.
+/// A configuration from which a search can be resumed.
 pub(super) struct Checkpoint {
     pub(super) state: u32,
-    /// The items that it has linearized although they were not due yet.
+    /// Items already linearized although they are optional or return at or after the boundary.
     pub(super) early: Vec<u32>,
 }
 
-/// The configurations that include everything that returns before the item `boundary`, for a problem
-/// that has no order. `None` if the budget ends first.
+/// For a non-linearizable problem, returns the configurations that include everything returning
+/// before the item `boundary`. Returns `None` if the budget runs out.
 pub(super) fn checkpoints(
     problem: &Problem<u32>,
     boundary: u32,
@@ -93,21 +92,21 @@ pub(super) fn checkpoints(
     search.run(INITIAL, meter).ok().map(|_| search.checkpoints)
 }
 
-/// An item to linearize, and the configuration after it.
+/// An item to linearize next, and the resulting configuration.
 #[derive(Clone, Copy)]
 struct Move {
     item: u32,
     state: u32,
-    /// The list of the optional items that are used.
+    /// Head of the list of optional items used so far.
     optional: u32,
 }
 
-/// A configuration on the current path.
+/// A configuration on the current depth-first path.
 struct Frame {
     reached_by: Move,
-    /// Where its untried moves begin in [`Search::moves`].
+    /// Offset of this frame's untried moves in [`ExternalSearch::moves`].
     moves_start: usize,
-    /// How many of its candidates have been turned into moves.
+    /// Number of this frame's candidates already turned into moves.
     expanded: usize,
 }
 
@@ -123,21 +122,21 @@ struct Search<'a, 'm> {
     transitions: &'a mut Transitions<'m>,
     pending: Pending,
     candidates: Vec<u32>,
-    /// The first one is the initial configuration.
+    /// The current path, starting with the initial configuration.
     frames: Vec<Frame>,
     moves: Vec<Move>,
-    /// Of the required items on the current path.
+    /// Hash of the required items on the current path.
     hash: u128,
-    /// Which optional items are on the current path.
+    /// For each item, whether it is optional and on the current path.
     is_used: Vec<bool>,
-    /// For the hash of required items and state, the list of its lists of optional items.
+    /// Maps the hash of required items and state to the list of optional-item sets visited with it.
     visited: FxHashMap<u128, u32>,
     links: Vec<Link>,
     comparisons: u64,
     progress: Progress,
-    /// How many steps of `progress.order` are still those of the current path.
+    /// Length of the prefix of `progress.order` that still matches the current path.
     unchanged_steps: usize,
-    /// The position of the return at which paths end as checkpoints.
+    /// Position of the return event at which a path stops and becomes a checkpoint.
     boundary: u32,
     checkpoints: Vec<Checkpoint>,
 }
@@ -168,7 +167,7 @@ impl<'a, 'm> Search<'a, 'm> {
         }
     }
 
-    /// Whether there is an order. If so, it is the current path.
+    /// Returns whether a linearization exists. If so, the current path holds it.
     fn run(&mut self, state: u32, meter: &Meter<'_>) -> Result<bool, Ended> {
         let start = Move { item: END, state, optional: END };
         self.visit(self.hash, start);
@@ -189,7 +188,8 @@ impl<'a, 'm> Search<'a, 'm> {
         Ok(false)
     }
 
-    /// Turns more candidates of the current configuration into moves; false if none is left.
+    /// Turns the next candidates of the current configuration into moves. Returns false if none is
+    /// left.
     fn expand(&mut self, meter: &Meter<'_>) -> Result<bool, Ended> {
         let depth = self.frames.len() - 1;
         let Frame { reached_by: here, expanded, .. } = self.frames[depth];
@@ -262,8 +262,8 @@ impl<'a, 'm> Search<'a, 'm> {
         }
     }
 
-    /// Records the configuration after a move, whose optional items are those of `is_used`; false
-    /// if it is dominated by one that was recorded before.
+    /// Records the configuration after a move, with the optional items in `is_used`. Returns false
+    /// if an earlier configuration dominates it.
     fn visit(&mut self, required_hash: u128, reached_by: Move) -> bool {
         let hash = required_hash.wrapping_add(number(STATES, reached_by.state.into()));
         let earlier = self.visited.get(&hash).copied().unwrap_or(END);
@@ -304,7 +304,7 @@ impl<'a, 'm> Search<'a, 'm> {
         self.comparisons += self.frames.len() as u64;
     }
 
-    /// The current path without its first steps.
+    /// Returns the current path without its first `skipped` steps.
     fn steps_from(&self, skipped: usize) -> impl Iterator<Item = Step> {
         self.frames[1 + skipped..].iter().map(|frame| Step {
             operation: *self.problem.op(frame.reached_by.item),
@@ -322,7 +322,7 @@ impl<'a, 'm> Search<'a, 'm> {
     }
 
     fn bytes(&self) -> usize {
-        // While the table grows, it exists in its old size and in twice that size.
+        // While the table grows, its old allocation and one of twice the size coexist.
         3 * self.visited.capacity() * size_of::<(u128, u32)>()
             + self.links.capacity() * size_of::<Link>()
             + self.frames.capacity() * size_of::<Frame>()

@@ -1,4 +1,5 @@
-//! The search and its counterexamples against brute force, with random nondeterministic models.
+//! Tests the external-model search and its counterexamples against brute force, using random
+//! nondeterministic models.
 
 use std::collections::BTreeSet;
 
@@ -15,11 +16,12 @@ use crate::verdict::Verdict;
 const STATES: usize = 3;
 const RANDOM_CALLS: usize = 8;
 
-/// Each operation carries its own transition table as its input: `[keys, table]`.
+/// An external model in which each operation carries its own transition table as input:
+/// `[keys, table]`.
 #[derive(Default)]
 struct Tables {
     asked: Vec<(String, String)>,
-    /// After so many steps it stops answering.
+    /// Number of transition queries after which the model stops responding.
     answers_max: Option<usize>,
 }
 
@@ -59,7 +61,7 @@ struct Call {
     outcome: &'static str,
 }
 
-/// A call that ends as `ok`, in the partition 0.
+/// Builds a successful call in partition 0.
 fn call(start: u64, end: u64, table: impl Fn(usize) -> Vec<usize>) -> Call {
     Call { keys: vec![0], table: (0..STATES).map(table).collect(), start, end, outcome: "ok" }
 }
@@ -72,7 +74,7 @@ fn read(start: u64, value: usize) -> Call {
     call(start, start + 1, |state| if state == value { vec![state] } else { vec![] })
 }
 
-/// The process of an operation is the index of its call.
+/// Builds a history in which each operation's process number is the index of its call.
 fn history_of(calls: &[Call]) -> History {
     let mut events = Vec::new();
     for (process, call) in calls.iter().enumerate() {
@@ -92,7 +94,8 @@ fn checked(calls: &[Call]) -> ExternalCheck {
     check_external(&history_of(calls), &mut Tables::default(), &Options::default())
 }
 
-/// Whether some of the calls that are `left`, with all that are `needed`, can follow one another.
+/// Returns whether some subset of `remaining` that includes all `needed` calls can be linearized
+/// from `state`.
 fn has_order(calls: &[Call], left: &[usize], needed: &BTreeSet<usize>, state: usize) -> bool {
     let precedes = |a: usize, b: usize| calls[a].outcome != "info" && calls[a].end < calls[b].start;
     left.iter().all(|call| !needed.contains(call))
@@ -124,13 +127,13 @@ fn counterexamples_that_rely_on_earlier_operations_agree_with_brute_force() {
     assert!(with_assumptions > 2, "{with_assumptions}");
 }
 
-/// Returns how many counterexamples relied on operations that they do not show.
+/// Returns the number of counterexamples that assume operations which they do not show.
 fn compare_with_brute_force(n_rounds: usize) -> usize {
     let mut random = ChaCha8Rng::seed_from_u64(49);
     let (mut valid, mut invalid, mut with_assumptions) = (0, 0, 0);
     for round in 0..n_rounds {
-        // In the long ones, calls that change nothing come before a last read, so that the window
-        // of a counterexample begins among the random calls.
+        // In long histories, no-op calls precede a final read, so that the window of a
+        // counterexample begins among the random calls.
         let is_long = round % 2 == 0;
         let (count, span) =
             if is_long { (RANDOM_CALLS, 6) } else { (random.random_range(1..9), 12) };

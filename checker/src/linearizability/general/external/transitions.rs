@@ -1,4 +1,4 @@
-//! The cache of an external model's steps within one partition. States are numbered.
+//! Caches an external model's transitions within one partition, with states interned as ids.
 
 use std::ops::Range;
 
@@ -9,23 +9,23 @@ use crate::history::names::Names;
 use crate::linearizability::budget::{Ended, Meter};
 use crate::model::{ExternalModel, operation_json};
 
-/// The number of the initial state.
+/// Id of the initial state.
 pub(super) const INITIAL: u32 = 0;
 
-/// Most operations in one question to the model.
+/// Maximum number of operations per request to the model.
 const BATCH_MAX: usize = 64;
 
-/// A step that the model computes counts as so many configurations.
+/// Cost of one transition computed by the model, in configurations.
 const STEP_COST: u64 = 4;
 
-/// Bytes of an entry in a hash table, with the room that the table needs to grow.
+/// Bytes per hash table entry, including the table's room for growth.
 const ENTRY_BYTES: usize = 64;
 
 pub(super) struct Transitions<'a> {
     history: &'a History,
     model: &'a mut dyn ExternalModel,
     states: Names,
-    /// For a state and the index of an operation, its part of `successors`.
+    /// Maps a state and an operation index to their range in `successors`.
     known: FxHashMap<(u32, u32), Range<usize>>,
     successors: Vec<u32>,
     state_bytes: usize,
@@ -49,7 +49,7 @@ impl<'a> Transitions<'a> {
         transitions
     }
 
-    /// Asks the model about those of the operations whose steps from `state` are not cached yet.
+    /// Queries the model for those `operations` whose transitions from `state` are not yet cached.
     pub(super) fn fetch(
         &mut self,
         state: u32,
@@ -79,7 +79,7 @@ impl<'a> Transitions<'a> {
         Ok(())
     }
 
-    /// The states after a step that was fetched.
+    /// Returns the states that `operation` can lead to. The transition must have been fetched.
     pub(super) fn successors(&self, state: u32, operation: u32) -> &[u32] {
         &self.successors[self.known[&(state, operation)].clone()]
     }

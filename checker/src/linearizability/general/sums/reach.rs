@@ -1,17 +1,18 @@
-//! What some additions can add up to, so that no choice of them ends nowhere.
+//! Computes subset sums of add amounts as bitsets, so that choosing adds never runs into a dead
+//! end.
 
-/// Most words that are filled for one choice.
+/// Maximum size of a table, in 64-bit words.
 const WORDS_MAX: usize = 1 << 16;
 
-/// For each place the amounts that the additions from there on can make up.
+/// For each suffix of a list of amounts, the bitset of its subset sums.
 pub(super) struct Reach {
-    /// Words for one place.
+    /// Number of 64-bit words per suffix.
     width: usize,
     bits: Vec<u64>,
 }
 
 impl Reach {
-    /// Up to this amount; `None` if that is too much to find out.
+    /// Computes the subset sums up to `max_sum`, or returns `None` if the table would be too large.
     pub(super) fn of(amounts: &[i128], most: i128) -> Option<Reach> {
         let width = usize::try_from(most).ok()? / 64 + 1;
         let length = width.checked_mul(amounts.len() + 1).filter(|&words| words <= WORDS_MAX)?;
@@ -32,14 +33,14 @@ impl Reach {
         Some(Reach { width, bits })
     }
 
-    /// Whether the additions from this place on can make up this amount.
+    /// Returns whether some subset of the amounts from `index` on sums to `amount`.
     pub(super) fn allows(&self, place: usize, amount: i128) -> bool {
         let Ok(amount) = usize::try_from(amount) else { return false };
         amount / 64 < self.width
             && self.bits[place * self.width + amount / 64] >> (amount % 64) & 1 == 1
     }
 
-    /// How many words it has.
+    /// Returns the table's size in 64-bit words.
     pub(super) fn size(&self) -> usize {
         self.bits.len()
     }

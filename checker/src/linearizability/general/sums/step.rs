@@ -1,10 +1,10 @@
-//! One step of the way: which sets of the next sum grow from a set of the one before.
+//! Performs one step of the counter search: extends an add set of one sum to the sets of the next.
 
 use super::reach::Reach;
 use super::{Add, Set, Sets, Sums};
 use crate::history::interval::NEVER;
 
-/// The additions that a set of a sum may still take.
+/// A sliding window over the adds that may still join a set.
 pub(super) struct Near {
     required: Vec<u32>,
     optional: Vec<u32>,
@@ -12,14 +12,14 @@ pub(super) struct Near {
 }
 
 impl Near {
-    /// Those that were invoked before others which had not returned at this moment.
+    /// Starts the window at `since_ns`, skipping the leading required adds that returned earlier.
     pub(super) fn since(sums: &Sums<'_>, since_ns: i64) -> Near {
         let next = sums.adds.partition_point(|add| add.latest_ns < since_ns);
         let optional = sums.optional.iter().copied().take_while(|&add| (add as usize) < next);
         Near { required: Vec::new(), optional: optional.collect(), next }
     }
 
-    /// Adds what was invoked by `until_ns`, and forgets what had returned before `since_ns`.
+    /// Admits the adds invoked by `until_ns`, and drops those that returned before `since_ns`.
     pub(super) fn advance(&mut self, adds: &[Add], since_ns: i64, until_ns: i64) {
         self.required.retain(|&add| adds[add as usize].returned_ns >= since_ns);
         while let Some(add) = adds.get(self.next).filter(|add| add.invoked_ns <= until_ns) {
@@ -33,22 +33,22 @@ impl Near {
     }
 }
 
-/// Most additions that are chosen for one set: each takes some of the stack.
+/// Maximum number of adds chosen for one set, which bounds the recursion depth.
 const CHOSEN_MAX: usize = 1_000;
 
-/// One set on its way to the next sum.
+/// State for extending one add set to the next sum.
 pub(super) struct Step<'a> {
     pub(super) sums: &'a Sums<'a>,
-    /// Whether all ways are asked for.
+    /// Whether every possible extension is required.
     pub(super) is_exact: bool,
     pub(super) until_ns: i64,
     pub(super) from: u32,
     pub(super) found: &'a mut Sets,
-    /// How many sets are kept.
+    /// Beam width: the number of sets kept.
     pub(super) width: usize,
-    /// Combinations that may still be tried.
+    /// Number of combinations that may still be tried.
     pub(super) left: usize,
-    /// How many additions were looked at.
+    /// Number of adds examined, for work accounting.
     pub(super) looked_at: usize,
 }
 
@@ -57,8 +57,8 @@ impl Step<'_> {
         &self.sums.adds[add as usize]
     }
 
-    /// What need not have happened is taken only where nothing else will do: there is ever more of
-    /// it. Who must know all ways takes it at once.
+    /// Extends `set` to the sum at `index`. Indeterminate adds accumulate over time, so they are
+    /// used only as a last resort, unless the search must be exact.
     pub(super) fn grow_all(&mut self, place: usize, set: &Set, near: &Near) {
         let is_free = |add: &u32| {
             self.add(*add).returned_ns >= set.now_ns && set.open.binary_search(add).is_err()
@@ -80,12 +80,13 @@ impl Step<'_> {
         }
     }
 
-    /// Tries each moment at which the next sum may have been complete.
+    /// Tries each time at which the adds in `free` could have completed the sum at `index`.
     fn grow(&mut self, place: usize, set: &Set, free: &[u32]) {
         let sum = &self.sums.sums[place];
         let missing = sum.seen - set.amount;
         self.looked_at += free.len();
-        // All reads of this sum see it, so what returned before the last of them is in it.
+        // Every read of this sum returns it, so it includes each add that returned before the last
+        // read began.
         let returned = |&&add: &&u32| self.add(add).returned_ns < sum.invoked_ns;
         let invoked_ns = free.iter().filter(returned).map(|&add| self.add(add).invoked_ns);
         let first_ns = invoked_ns.fold(set.now_ns, i64::max);
@@ -118,8 +119,8 @@ impl Step<'_> {
         }
     }
 
-    /// Takes `left` from the additions that are open, in each way that their amounts allow. Of equal
-    /// ones the first to return may always be taken first.
+    /// Tries every subset of the pending adds that sums to `remaining`. Among equal amounts, the
+    /// first to return is always taken first.
     fn choose(&mut self, moment: &Moment<'_>, free: &[u32], certain: Vec<u32>, left: i128) {
         let mut open: Vec<u32> = free
             .iter()
@@ -134,7 +135,7 @@ impl Step<'_> {
         if !self.is_exact && self.choose_soonest(moment, &open, &certain, left) {
             return;
         }
-        // What the rest can add up to, from each place on.
+        // Suffix sums of the amounts, for pruning.
         let mut rests = vec![0; open.len() + 1];
         for place in (0..open.len()).rev() {
             rests[place] = rests[place + 1] + self.add(open[place]).amount;
@@ -143,8 +144,9 @@ impl Step<'_> {
         self.fill(moment, (&open, &rests), 0, left, &mut chosen);
     }
 
-    /// The same, but those first which must happen soon, and those last which need not happen: they
-    /// can be taken at any later time. Returns false if the amounts are too large for that.
+    /// Like `choose_adds`, but prefers the adds that return soonest, and takes indeterminate ones
+    /// last because they can wait. Returns false if the amounts are too large for a subset-sum
+    /// table.
     fn choose_soonest(
         &mut self,
         moment: &Moment<'_>,
@@ -153,7 +155,7 @@ impl Step<'_> {
         left: i128,
     ) -> bool {
         let mut soonest: Vec<u32> = Vec::with_capacity(open.len());
-        // Of equal ones no more are needed than make up the amount.
+        // Keep no more equal indeterminate adds than fit into the amount.
         let (mut alike, mut alike_amount) = (0, 0);
         for &add in open {
             let Add { amount, returned_ns, .. } = *self.add(add);
@@ -236,7 +238,7 @@ impl Step<'_> {
                 self.fill(moment, (open, rests), place + 1, left - amount, chosen);
                 chosen.pop();
             }
-            // Without this one there is none of the others like it.
+            // Skipping this add means skipping all others with the same amount.
             place +=
                 open[place..].iter().take_while(|&&add| self.add(add).amount == amount).count();
         }
@@ -244,7 +246,7 @@ impl Step<'_> {
 
     fn found(&mut self, moment: &Moment<'_>, chosen: &[u32]) {
         let invoked_ns = chosen.iter().map(|&add| self.add(add).invoked_ns).max();
-        // An earlier moment had it already.
+        // This set was already found for an earlier completion time.
         if invoked_ns.unwrap_or(i64::MIN).max(moment.first_ns) < moment.full_ns {
             return;
         }
@@ -264,16 +266,16 @@ impl Step<'_> {
     }
 }
 
-/// When a sum is complete.
+/// A sum to reach, and the time at which its adds are assumed complete.
 struct Moment<'a> {
     amount: i128,
     full_ns: i64,
-    /// The earliest that it can be.
+    /// The earliest possible value of `full_ns`.
     first_ns: i64,
-    /// When the last of its reads has begun, too.
+    /// The later of `full_ns` and the last invocation of the sum's reads.
     now_ns: i64,
-    /// The set that grows.
+    /// The set being extended.
     set: &'a Set,
-    /// How many additions it surely has more.
+    /// Number of new adds that are forced rather than chosen.
     certain: usize,
 }

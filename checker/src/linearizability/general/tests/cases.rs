@@ -1,12 +1,13 @@
-//! Named cases: what is easy to get wrong, by model.
+//! Tests hand-written corner cases of each model.
 
 use crate::history::History;
 use crate::linearizability::general::{Answer, Confirmed, ModelChoice, ModelResult, check_model};
 use crate::linearizability::{Budget, Ended, ObjectResult, Options, check_objects};
 use crate::verdict::Verdict;
 
-/// Rows `process f value invoked returned seen`; a dash as return is an unknown outcome, `fail` as
-/// seen a definite failure.
+/// Builds a history from rows `process f value invoked returned
+/// observed`. A dash as `returned` means an unknown outcome, and `fail` as `observed` a definite
+/// failure.
 fn history(key: &str, rows: &str) -> History {
     let mut events: Vec<(u64, bool, String)> = Vec::new();
     for row in rows.lines().map(str::trim).filter(|row| !row.is_empty()) {
@@ -78,7 +79,7 @@ fn a_counter_past_64_bits_is_added_up() {
 
 #[test]
 fn an_answer_with_a_value_twice_is_refuted_with_that_value_s_additions() {
-    // Found by the million: the window named the read alone, and the verifier missed the addition.
+    // The window must include the addition as well as the read, or the verifier rejects it.
     let result = check(ModelChoice::Set, "0 add 2 0 5 2\n1 read null 6 7 [2,2]", Verdict::Invalid);
     let Answer::Invalid(refusal) = result.answer else { unreachable!() };
     assert_eq!(refusal.window, [0, 1]);
@@ -97,8 +98,8 @@ fn a_definite_failure_did_not_happen() {
 
 #[test]
 fn a_write_of_the_present_value_may_be_needed_later() {
-    // Found by the fuzz: placing the second write of 1 at once, because it changes nothing, leaves
-    // the read of 1 without a writer.
+    // Linearizing the second write of 1 early, because it changes nothing, would leave the read of
+    // 1 without a writer.
     let rows = "0 write 1 0 1 1\n1 write 1 2 9 1\n2 write 2 3 4 2\n3 read null 5 6 1";
     check(ModelChoice::Register, rows, Verdict::Valid);
 }
@@ -117,8 +118,8 @@ fn two_values_leave_a_queue_in_the_order_they_came() {
     let result = check(ModelChoice::Queue, rows, Verdict::Invalid);
     assert_eq!(result.algorithm, "aspects");
     let Answer::Invalid(refusal) = result.answer else { unreachable!() };
-    // 2 was taken while 1 was certainly first: its return is the moment. 9, and the dequeue of 1
-    // that came later, have nothing to do with it.
+    // 2 was dequeued while 1 was certainly at the head, so the violation is certain when that
+    // dequeue completes. 9 and the later dequeue of 1 are irrelevant.
     assert_eq!(refusal.window.len(), 3);
     assert_eq!(refusal.confirmed, Confirmed::ByForce);
     assert_eq!(refusal.certain_ns, 7);
@@ -143,7 +144,8 @@ fn an_unseen_dequeue_may_have_taken_what_is_missing() {
 
 #[test]
 fn an_empty_queue_has_no_value_that_was_certainly_there() {
-    // 1 is there until 6 at least, 2 from 4 on: no gap, though neither covers all of the dequeue.
+    // 1 is queued until at least 6, and 2 from 4 on. The queue is never empty, although neither
+    // element covers the whole dequeue.
     let rows = "0 enqueue 1 0 1 1\n1 enqueue 2 2 4 2\n2 dequeue null 6 9 1\n3 dequeue null 9 12 2\n4 dequeue null 3 8 null";
     assert_eq!(check(ModelChoice::Queue, rows, Verdict::Invalid).algorithm, "aspects");
     let touching = "0 enqueue 1 0 1 1\n1 enqueue 2 2 6 2\n2 dequeue null 6 9 1\n3 dequeue null 9 12 2\n4 dequeue null 3 8 null";
@@ -199,7 +201,7 @@ fn keys_are_joined_only_where_a_transaction_spans_them() {
     assert_eq!(verdicts, [("a, b", Verdict::Invalid), ("c", Verdict::Valid)]);
 }
 
-/// Many concurrent operations on a set that only the search can judge: both values come and go.
+/// Returns rows with 48 concurrent writes and compare-and-sets, which make the search expensive.
 fn hard() -> String {
     let row = |n: u32| format!("{n} cas [{},{}] 0 100 x\n", 100 + n, 200 + n);
     let reads = "90 write 1 0 1 1\n91 read null 200 201 7\n";
@@ -236,7 +238,7 @@ fn a_stop_ends_the_search_and_says_so() {
     );
 }
 
-/// The verdicts of all objects, and the first reason.
+/// Returns the verdicts of all objects and the first reason for an unknown verdict.
 fn judged(model: ModelChoice, lines: &str) -> (Vec<Verdict>, String) {
     let history = History::read(lines.as_bytes()).unwrap();
     let objects = check_objects(&history, model, &Options::default());
@@ -246,7 +248,7 @@ fn judged(model: ModelChoice, lines: &str) -> (Vec<Verdict>, String) {
 
 #[test]
 fn what_nobody_knows_may_have_changed_all_of_its_object() {
-    // `clear` explains why 5 is gone, though every element would be judged alone without it.
+    // `clear` may explain why 5 is gone. Without it, each element would be checked separately.
     let lines = r#"{"time":0,"type":"invoke","process":0,"f":"add","key":"s","value":5}
 {"time":1,"type":"ok","process":0,"f":"add","key":"s","value":5}
 {"time":2,"type":"invoke","process":0,"f":"clear","key":"s","value":null}
@@ -334,7 +336,8 @@ fn what_is_appended_stands_behind_what_was_there() {
     for wrong in [r#""ba""#, r#""b""#, r#""aab""#, "null"] {
         check(&rows(wrong), Verdict::Invalid);
     }
-    // At once, in either order; of unknown outcome, or not at all; and a write begins anew.
+    // Concurrent appends apply in either order, an indeterminate append may not apply at all, and a
+    // write replaces the text.
     for seen in [r#""ab""#, r#""ba""#] {
         check(
             &format!(
@@ -411,7 +414,8 @@ fn appends_agree_with_all_orders() {
     assert!(tally.iter().all(|count| *count > 200), "{tally:?}");
 }
 
-/// Every order, by the definition: nothing stands before what had returned when it began.
+/// Tries every order of the remaining operations that respects real time, and returns whether one
+/// explains all reads.
 fn has_order(operations: &[(bool, String, u64, u64)], done: &mut Vec<usize>, held: String) -> bool {
     if done.len() == operations.len() {
         return true;

@@ -1,5 +1,5 @@
-//! Claims: true of what is refused, rejected of what is not; and witnesses, which must be refused
-//! by themselves.
+//! Tests that violation claims verify for invalid histories and are rejected for valid ones, and
+//! that each witness is itself an invalid history.
 
 use insta::assert_snapshot;
 
@@ -9,8 +9,8 @@ use crate::linearizability::general::{Answer, Claim, ModelChoice, ModelResult, v
 use crate::linearizability::{Options, Witness, check_objects, first_violation_of};
 use crate::verdict::Verdict;
 
-/// What is valid allows no claim; what is invalid has a witness that is invalid alone, read as a
-/// history by the same model.
+/// Asserts that no claim verifies for a valid object, and that each invalid object has a witness
+/// which the same model rejects on its own.
 #[track_caller]
 pub(super) fn are_true_and_stand_alone(
     history: &History,
@@ -54,7 +54,8 @@ fn stands_alone(witness: &Witness, choice: ModelChoice) {
     assert_eq!(verdict, Verdict::Invalid, "{}\n{text}", witness.text());
 }
 
-/// Rows `process f argument invoked returned seen` in milliseconds; `-` never returned.
+/// Returns the witness text for the invalid rows `process f argument invoked returned
+/// observed`. Times are in milliseconds, and `-` means no completion.
 fn text(choice: ModelChoice, rows: &str) -> String {
     let mut events: Vec<(u64, bool, String)> = Vec::new();
     for row in rows.lines().map(str::trim).filter(|row| !row.is_empty()) {
@@ -88,7 +89,7 @@ fn text(choice: ModelChoice, rows: &str) -> String {
     witness.text()
 }
 
-/// The sentence, and what it takes for granted.
+/// Returns only the explanation paragraph of the witness text.
 fn said(choice: ModelChoice, rows: &str) -> String {
     let text = text(choice, rows);
     text.split("\n\n").nth(1).unwrap().trim().to_owned()
@@ -181,7 +182,7 @@ fn a_counter_out_of_its_bounds() {
 #[test]
 fn a_lock_held_twice() {
     let said = |rows| said(ModelChoice::Mutex, rows);
-    // What was long ago does not matter.
+    // The witness must omit these earlier operations.
     let past: String = (0..20)
         .map(|n| {
             format!(

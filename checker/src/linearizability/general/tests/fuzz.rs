@@ -1,4 +1,4 @@
-//! Small random histories of every model against brute force.
+//! Compares the checker with brute force on small random histories of every model.
 
 use crate::history::testing::rounds;
 use std::collections::BTreeMap;
@@ -18,7 +18,8 @@ pub(super) fn history_of(operations: &[Done]) -> History {
     of_written(&operations.iter().map(written).collect::<Vec<_>>())
 }
 
-/// Compares `count` histories; returns how many answers each algorithm gave, by verdict.
+/// Compares the checker with brute force on `count` histories. Returns the number of results per
+/// algorithm and verdict.
 fn compare(model: ModelChoice, count: usize) -> BTreeMap<(&'static str, Verdict), usize> {
     let place = ModelChoice::ALL.iter().position(|other| *other == model);
     let mut chance = ChaCha8Rng::seed_from_u64(place.expect("a model") as u64);
@@ -55,7 +56,8 @@ fn compare(model: ModelChoice, count: usize) -> BTreeMap<(&'static str, Verdict)
     answers
 }
 
-/// Each of these must have decided at least this share of the histories.
+/// Runs the comparison and asserts that each `(algorithm, verdict)` pair in `required` decided at
+/// least 1 % of the histories.
 #[track_caller]
 fn check(model: ModelChoice, count: usize, at_least: &[(&'static str, Verdict)]) {
     let count = rounds(count);

@@ -1,12 +1,11 @@
-//! Small histories of workloads with their known answers, where those say something about
-//! linearizability.
+//! Tests small workload histories with known answers that bear on linearizability.
 
 use crate::history::History;
 use crate::linearizability::general::{ModelChoice, Options, check_model};
 use crate::verdict::Verdict;
 
-/// Lines `type f value` of alternating events of one process each row: `f invoke-value ok-value`,
-/// one millisecond apart; `?` never returned.
+/// Asserts the verdict for sequential operations `(f, argument, result)`, each by its own process.
+/// The result `?` means an unknown outcome, and `fail` a definite failure.
 #[track_caller]
 fn check(model: ModelChoice, rows: &[(&str, &str, &str)], expected: Verdict) {
     let mut lines = Vec::new();
@@ -69,12 +68,12 @@ fn queues() {
         ("dequeue", "null", "2"),
     ];
     queue(&both, Verdict::Valid);
-    // A total queue counts this as valid, a linearizable one cannot.
+    // The `total-queue` model accepts this duplicate; a linearizable queue does not.
     queue(
         &[("enqueue", "1", "1"), ("dequeue", "null", "1"), ("dequeue", "null", "1")],
         Verdict::Invalid,
     );
-    // Nobody dequeued it, and nobody has to: lost is not a matter of linearizability.
+    // An element that is never dequeued does not violate linearizability.
     queue(&[("enqueue", "1", "1")], Verdict::Valid);
     queue(&[("enqueue", "1", "1"), ("dequeue", "null", "null")], Verdict::Invalid);
 }

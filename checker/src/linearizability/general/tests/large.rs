@@ -1,4 +1,5 @@
-//! Large histories: linearizable by construction, and with one planted fault. All must be decided.
+//! Tests that the checker decides large histories, both linearizable by construction and with one
+//! injected fault.
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -30,7 +31,8 @@ fn valid(model: ModelChoice, plain: bool, unknown: u32) {
     }
 }
 
-/// Plants a fault that no order can explain: `plant` changes an act, or declines.
+/// Injects one fault and asserts that the history is invalid. `corrupt` returns the changed action,
+/// or `None` to skip an operation.
 #[track_caller]
 fn planted(model: ModelChoice, unknown: u32, plant: impl Fn(&Act) -> Option<Act>) {
     let mut chance = ChaCha8Rng::seed_from_u64(6);
@@ -67,8 +69,8 @@ fn finds_a_value_taken_from_a_queue_that_nobody_put_there() {
 
 #[test]
 fn finds_a_value_that_comes_out_too_late() {
-    // A value comes out two hundred too late: it was taken twice, or it never was and another one
-    // came out of order.
+    // A dequeue returns a value that is 200 too small. Either it is dequeued twice, or other values
+    // were dequeued out of order.
     planted(ModelChoice::Queue, 0, |act| match act {
         Act::Dequeue(value) if *value > 200 => Some(Act::Dequeue(value - 200)),
         _ => None,

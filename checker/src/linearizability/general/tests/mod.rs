@@ -1,4 +1,5 @@
-//! The general checker against brute force, against planted faults, and case by case.
+//! Tests the general linearizability checker against brute force, with injected faults, and on
+//! hand-written cases.
 
 mod cases;
 mod claims;

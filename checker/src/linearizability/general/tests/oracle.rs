@@ -1,18 +1,18 @@
-//! Brute force over all models: tries every order. Knows neither the models nor the search; an
-//! operation is what it does to a few numbers.
+//! A brute-force linearizability oracle for all models, which tries every order. It shares no code
+//! with the models or the search, and represents each state as a list of integers.
 
 use std::collections::HashSet;
 
 use crate::history::operation::Outcome;
 use crate::history::testing::Written;
 
-/// What an operation did and saw. 0 is null, or an empty queue.
+/// An operation with its arguments and result. The value 0 stands for null or an empty queue.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Act {
     Read(usize, i64),
     Write(usize, i64),
     Cas(usize, i64, i64),
-    /// A failed compare-and-set that expected this.
+    /// A failed compare-and-set, with its key and expected value.
     Mismatch(usize, i64),
     Txn(Vec<(bool, usize, i64)>),
     Increase(i64),
@@ -27,7 +27,7 @@ pub(super) enum Act {
     Release,
 }
 
-/// One operation: its act, its closed interval, and whether it is of unknown outcome.
+/// An action with its closed time interval and whether its outcome is unknown.
 #[derive(Debug, Clone)]
 pub(super) struct Done {
     pub(super) act: Act,
@@ -36,7 +36,8 @@ pub(super) struct Done {
     pub(super) unknown: bool,
 }
 
-/// The numbers after the act, if it is possible. What an unknown operation saw does not count.
+/// Returns the state after `action`, or `None` if the action is impossible. The result of an
+/// operation with an unknown outcome is ignored.
 pub(super) fn after(numbers: &[i64], act: &Act, unknown: bool) -> Option<Vec<i64>> {
     let mut next = numbers.to_vec();
     let sees = |place: usize, value: i64| unknown || numbers[place] == value;
@@ -96,7 +97,7 @@ pub(super) fn after(numbers: &[i64], act: &Act, unknown: bool) -> Option<Vec<i64
     possible.then_some(next)
 }
 
-/// Whether the operations have an order. At most 32.
+/// Returns whether the operations, at most 32, are linearizable from `initial`.
 pub(super) fn is_linearizable(initial: &[i64], operations: &[Done]) -> bool {
     let mut tried: HashSet<(u32, Vec<i64>)> = HashSet::new();
     let mut open = vec![(0_u32, initial.to_vec())];
@@ -127,7 +128,7 @@ pub(super) fn is_linearizable(initial: &[i64], operations: &[Done]) -> bool {
 
 const KEYS: [&str; 3] = ["a", "b", "c"];
 
-/// The operation as a history has it.
+/// Converts an oracle operation to its form in a history.
 pub(super) fn written(operation: &Done) -> Written {
     let json = |value: i64| if value == 0 { "null".to_owned() } else { value.to_string() };
     let list = |values: &[i64]| {

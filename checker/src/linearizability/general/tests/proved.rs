@@ -1,18 +1,18 @@
-//! Every answer by a model that any test of this crate gets is proved on its way there: no test can
-//! leave that out.
+//! Verifies the proof of every model check result. The checker calls this module in test builds, so
+//! no test can skip the verification.
 
 use crate::history::History;
 use crate::linearizability::general::{Answer, Confirmed, ModelResult, verify};
 use crate::model::Model;
 
-/// Configurations that trying all orders of a window may take.
+/// Maximum number of configurations to explore when trying all orders of a window.
 const CONFIGURATIONS_MAX: usize = 1_000_000;
 
-/// Largest window that must be confirmed by trying all its orders. Counters cannot leave additions
-/// out: theirs may be larger.
+/// Largest window that must be confirmed by trying all its orders. Counter windows may be larger,
+/// because additions cannot be omitted.
 const WINDOW_TRIED_MAX: usize = 20;
 
-/// Replays what proves a result.
+/// Replays the proof of `result` and panics if it does not hold.
 #[track_caller]
 pub(in crate::linearizability::general) fn prove<M: Model>(
     history: &History,

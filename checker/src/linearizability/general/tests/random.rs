@@ -1,5 +1,5 @@
-//! Random histories of every model: objects that act at one moment within each interval, then
-//! perhaps disturbed.
+//! Generates random histories for every model. Each operation takes effect atomically within its
+//! interval, and the history may then be perturbed.
 
 use rand::RngExt;
 use rand::seq::IndexedRandom;
@@ -8,20 +8,22 @@ use rand_chacha::ChaCha8Rng;
 use super::oracle::{Act, Done, after};
 use crate::linearizability::general::ModelChoice;
 
-/// How a history looks, beside its model.
+/// Parameters of a random history.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Shape {
     pub(super) model: ModelChoice,
-    /// Queue: each value once. Counter: additions of 1. Set: only additions and whole reads.
+    /// Restricts the operations: unique values for a queue, additions of 1 for a counter, and only
+    /// additions and full reads for a set.
     pub(super) plain: bool,
     pub(super) operations: usize,
-    /// How long operations take, where one begins each nanosecond.
+    /// Maximum duration of an operation. On average, one operation starts per nanosecond.
     pub(super) duration_ns: u64,
-    /// One in this many is of unknown outcome; 0 for none.
+    /// One operation in this many has an unknown outcome; 0 means none.
     pub(super) unknown: u32,
 }
 
-/// The models whose objects need an order. A plain counter is judged as a counter.
+/// Returns the models that are checked for linearizability, except the plain counter, which is
+/// checked as a counter.
 pub(super) fn ordered() -> Vec<ModelChoice> {
     let is_ordered =
         |model: &ModelChoice| !model.is_invariant() && *model != ModelChoice::PlainCounter;
@@ -35,7 +37,7 @@ pub(super) fn initial(model: ModelChoice) -> Vec<i64> {
     }
 }
 
-/// A history that is linearizable by construction.
+/// Generates a history that is linearizable by construction.
 pub(super) fn atomic(chance: &mut ChaCha8Rng, shape: Shape) -> Vec<Done> {
     let mut operations: Vec<Done> = Vec::new();
     let mut moments: Vec<(u64, usize)> = Vec::new();
@@ -114,7 +116,7 @@ fn next(chance: &mut ChaCha8Rng, shape: Shape, numbers: &[i64], fresh: i64) -> A
     }
 }
 
-/// One operation reports what another one could, or happened at another time.
+/// Perturbs one random operation by changing its result or moving it in time.
 pub(super) fn disturb(chance: &mut ChaCha8Rng, operations: &mut [Done]) {
     if operations.len() < 2 {
         return;

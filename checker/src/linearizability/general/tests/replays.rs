@@ -1,5 +1,5 @@
-//! Proofs of every model: what the checks find replays, and what is tampered with is rejected
-//! unless it is still true.
+//! Tests proof replay for every model: the checker's proofs must replay, and a tampered proof must
+//! be rejected unless it is still correct.
 
 use std::collections::HashSet;
 
@@ -18,7 +18,7 @@ use crate::verdict::Verdict;
 struct Case {
     model: ModelChoice,
     history: History,
-    /// The operations by their places in the history.
+    /// The operations, indexed as in `history`.
     operations: Vec<Done>,
     proofs: Vec<ObjectProof>,
 }
@@ -38,14 +38,14 @@ impl Case {
     }
 
     fn replay(&self, proofs: &[ObjectProof]) -> Result<Proved, String> {
-        // As it comes out of a file.
+        // Proofs must survive a round trip through JSON.
         let text = serde_json::to_string(proofs).unwrap();
         let read: Vec<ObjectProof> = serde_json::from_str(&text).unwrap();
         assert_eq!(read, proofs);
         replay(&self.history, self.model, proofs).map_err(|wrong| wrong.why)
     }
 
-    /// Whether an order is one, by the oracle's numbers and by looking at every pair.
+    /// Returns whether `order` respects real time and is legal according to the oracle.
     fn is_order(&self, order: &[usize]) -> bool {
         let mut numbers = initial(self.model);
         let in_time = (1..order.len()).all(|place| {
@@ -99,7 +99,7 @@ fn what_the_checks_find_replays_and_says_the_same() {
             let proved = case
                 .replay(&case.proofs)
                 .unwrap_or_else(|why| panic!("{why}: {:#?}\n{:#?}", case.operations, case.proofs));
-            // A plain register says nothing of a key that was compared and set.
+            // The plain register model cannot decide a key with a compare-and-set.
             if case.proofs.iter().any(|proof| proof.verdict() == Verdict::Unknown) {
                 continue;
             }
@@ -178,7 +178,8 @@ fn an_order_that_drops_doubles_or_invents_an_operation_is_never_believed() {
                 let mut proofs = case.proofs.clone();
                 proofs[number] = with_order(proof, order);
                 match case.replay(&proofs) {
-                    // Nothing of the object is left in the proof: it is not covered.
+                    // The proof no longer contains any operation of the object, so the object is
+                    // not covered.
                     Ok(Proved::Open(_)) => assert!(
                         nothing_left
                             || proofs.iter().any(|proof| proof.verdict() == Verdict::Unknown)

@@ -1,5 +1,5 @@
-//! Counters with additions of many sizes, against brute force; and large ones, which must be decided
-//! too.
+//! Tests counters with additions of varying amounts: small histories against brute force, and large
+//! ones, which must also be decided.
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -15,7 +15,8 @@ use crate::linearizability::general::{ModelChoice, Options, check_model, parts, 
 use crate::model::Counter;
 use crate::verdict::Verdict;
 
-/// A counter that is linearizable by construction. One operation begins each nanosecond.
+/// Generates a counter history that is linearizable by construction. On average, one operation
+/// starts per nanosecond.
 fn grown(
     chance: &mut ChaCha8Rng,
     operations: usize,
@@ -45,7 +46,7 @@ fn grown(
     done
 }
 
-/// What the sums say: whether there is an order; `None` if they leave it open.
+/// Runs the counter fast path. Returns whether the history is linearizable, or `None` if undecided.
 fn decided(operations: &[Done]) -> Option<bool> {
     let history = history_of(operations);
     let parts = parts::split(&history, &Counter);
@@ -107,7 +108,7 @@ fn rare_reads_of_a_counter_decide_in_spite_of_many_unknown_outcomes() {
             !matches!(operation.act, Act::Sum(_)) || count % 50 == 0
         });
         assert_eq!(decided(&operations), Some(true), "{amount_max}");
-        // One more than everything that was ever added.
+        // Add a read of one more than the sum of all additions.
         let most = operations.iter().map(|operation| match operation.act {
             Act::Increase(amount) => amount,
             _ => 0,
@@ -129,7 +130,7 @@ fn a_sum_that_goes_back_is_refuted_among_many_clients() {
     let mut chance = ChaCha8Rng::seed_from_u64(32);
     for duration_ns in [10, 30] {
         let mut operations = grown(&mut chance, 300, duration_ns, 9, false);
-        // Two reads one after the other, while many additions are open.
+        // Add two consecutive reads with decreasing values while many additions are pending.
         let read = |seen, invoked_ns| Done {
             act: Act::Sum(seen),
             invoked_ns,

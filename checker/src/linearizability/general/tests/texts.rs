@@ -1,5 +1,5 @@
-//! Texts that are written, appended to and read, against every order of them. The alphabets are
-//! small, so that texts collide.
+//! Tests string registers with writes, appends and reads against brute force. The alphabets are
+//! small, so that strings collide.
 
 use crate::history::testing::rounds;
 use std::collections::{BTreeMap, HashSet};
@@ -15,7 +15,7 @@ use crate::linearizability::general::{ModelChoice, verify};
 use crate::linearizability::{ObjectProof, Options, Proved, check_objects, replay};
 use crate::verdict::Verdict;
 
-/// What an operation does to a text; `None` is null.
+/// An operation on a string register; `None` is null.
 #[derive(Debug, Clone, PartialEq)]
 enum Act {
     Read(Option<String>),
@@ -96,8 +96,8 @@ fn history_of(operations: &[Done]) -> History {
     of_written(&operations.iter().map(written).collect::<Vec<_>>())
 }
 
-/// Operations that act at one moment within their intervals, then perhaps disturbed. `distinct`
-/// texts fit in one way only.
+/// Generates operations that take effect atomically within their intervals, and perturbs half of
+/// the histories. With `distinct`, all strings are unique, so a read decomposes in only one way.
 fn random(chance: &mut ChaCha8Rng, distinct: bool) -> Vec<Done> {
     let count = chance.random_range(2..=8_u64);
     let duration_ns = chance.random_range(0..=6);
@@ -202,7 +202,7 @@ fn no_few_operations_of_a_linearizable_key_refute_it() {
         }
         let history = history_of(&operations);
         let places: Vec<u32> = (0..operations.len() as u32).collect();
-        // All of them at once name whatever any few would.
+        // Passing all operations covers everything that any subset could show.
         let all: Vec<usize> = (0..operations.len()).collect();
         assert!(
             !verify::texts::refutes(&history, &places, &all),
@@ -244,14 +244,14 @@ fn check(rows: &[(&str, &str, u64, u64)], algorithm: &str, verdict: Verdict) {
 fn an_append_is_lost_only_if_nothing_else_explains_the_read() {
     let lost = [("write", "p.", 1, 2), ("append", "q.", 3, 4), ("read", "p.", 5, 6)];
     check(&lost, "texts", Verdict::Invalid);
-    // Somebody wrote it again, or may have.
+    // Another write restored the value, or may have.
     for again in [("write", "p.", 3, 6), ("write", "p.", 1, 0)] {
         check(&[&lost[..], &[again]].concat(), "texts", Verdict::Valid);
     }
-    // Not if the second write began too late, or was over too.
+    // A second write does not help if it starts after the read or completes before the append.
     check(&[&lost[..], &[("write", "p.", 7, 8)]].concat(), "texts", Verdict::Invalid);
     check(&[&lost[..], &[("write", "p.", 1, 2)]].concat(), "search", Verdict::Invalid);
-    // A write that begins alike.
+    // A later write has the same prefix.
     let alike = [
         ("write", "p.", 1, 2),
         ("append", "q.", 3, 4),
@@ -259,7 +259,7 @@ fn an_append_is_lost_only_if_nothing_else_explains_the_read() {
         ("read", "p.x", 7, 8),
     ];
     check(&alike, "texts", Verdict::Valid);
-    // What is read has it, made of other pieces.
+    // The read contains the appended text, which other appends can also form.
     let pieces = [
         ("write", "p", 1, 2),
         ("append", "ab", 3, 4),
@@ -268,7 +268,7 @@ fn an_append_is_lost_only_if_nothing_else_explains_the_read() {
     ];
     check(&[&pieces[..], &[("read", "pabab", 9, 10)]].concat(), "search", Verdict::Valid);
     check(&[&pieces[..], &[("read", "pab", 9, 10)]].concat(), "search", Verdict::Invalid);
-    // Two that returned at the same time may have come in any order.
+    // Operations that touch in time may take effect in either order.
     check(
         &[("write", "p.", 1, 2), ("append", "q.", 2, 4), ("read", "p.", 4, 6)],
         "texts",
@@ -307,7 +307,7 @@ fn what_was_appended_once_is_read_once_and_by_nobody_before() {
     );
 }
 
-/// As many appends as in no search: 100,000 on one key, read whole now and then.
+/// 100,000 appends to one key, with occasional full reads, are far too many for a search.
 #[test]
 #[ignore = "a very large input"]
 fn many_appends_take_one_pass() {
@@ -324,7 +324,7 @@ fn many_appends_take_one_pass() {
         operations.push(Done {
             act,
             invoked_ns: time_ns,
-            // Long enough for five at once, short enough to be in the order in which they began.
+            // Five operations overlap at a time, and they complete in invocation order.
             returned_ns: time_ns + 45,
             unknown: false,
         });

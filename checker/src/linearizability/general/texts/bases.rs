@@ -1,52 +1,53 @@
-//! In which epoch a read was: which write, compare-and-set or initial null its text goes back to.
+//! Determines each read's epoch: the write, compare-and-set or initial null from which its text
+//! derives.
 //!
-//! The last one before the read in any order had begun when the read returned, the text begins with
-//! what it left, and no other one began after it had returned and returned before the read began.
-//! Where only one is so, that is it.
+//! In any linearization, the last write before a read began before the read returned, wrote a
+//! prefix of the read's text, and was not overwritten by a write that lies entirely between the
+//! two. If only one write qualifies, the epoch is certain.
 
 use super::deeds::{Deed, Deeds};
 use super::prefixes::Prefixes;
 
-/// A read and the epoch it was in.
+/// A read with the epoch assigned to it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Dated {
-    /// Its place among [`Deeds::reads`].
+    /// Index into [`TextOps::reads`].
     pub(super) read: u32,
-    /// The place of the epoch's beginning among [`Deeds::resets`].
+    /// Index into [`TextOps::resets`] of the write that starts the epoch.
     pub(super) base: u32,
-    /// Whether no other is possible.
+    /// Whether no other epoch is possible.
     pub(super) certain: bool,
 }
 
-/// The reads by epoch; within one by length, then by invocation.
+/// The reads of a key, sorted by epoch, then by length, then by invocation.
 pub(super) struct Reads {
     pub(super) dated: Vec<Dated>,
-    /// A read whose text goes back to nothing.
+    /// The earliest-returning read that has no possible epoch, if any.
     pub(super) lost: Option<u32>,
 }
 
 impl Reads {
-    /// The reads of each epoch that has some.
+    /// Returns the reads of each epoch that has any.
     pub(super) fn epochs(&self) -> impl Iterator<Item = &[Dated]> {
         self.dated.chunk_by(|one, other| one.base == other.base)
     }
 }
 
-/// The beginnings of all epochs, by what they left.
+/// The writes that start epochs, indexed by the text written.
 pub(super) struct Bases<'a> {
     texts: Prefixes<'a>,
-    /// Places among [`Deeds::resets`]: those of one text after the other, null last; of one text by
-    /// invocation.
+    /// Indices into [`TextOps::resets`], grouped by text with null last, and in invocation order
+    /// within a group.
     places: Vec<u32>,
-    /// Where those of each text begin.
+    /// Offset of each text's group in `indices`.
     begins: Vec<u32>,
-    /// Of each of `places` the latest return up to there among those of its text.
+    /// For each entry of `indices`, the latest return so far within its group.
     latest_ns: Vec<i64>,
-    /// Returns in their order, with the latest invocation up to there.
+    /// Return times of the required writes, sorted, each with the latest invocation so far.
     done: Vec<(i64, i64)>,
 }
 
-/// Most beginnings of one text that are looked at for one read.
+/// Maximum number of writes of one text that are examined for one read.
 const LOOKS_MAX: usize = 32;
 
 impl<'a> Bases<'a> {
@@ -90,14 +91,14 @@ impl<'a> Bases<'a> {
         }
     }
 
-    /// When the last of those began that had returned before `read` began: what had returned by
-    /// then is overwritten.
+    /// Returns the latest invocation among the writes that returned before `read` began. Any write
+    /// that returned before that time is overwritten.
     pub(super) fn overwritten_ns(&self, read: &Deed<'_>) -> i64 {
         let before = self.done.partition_point(|&(returned_ns, _)| returned_ns < read.invoked_ns);
         before.checked_sub(1).map_or(i64::MIN, |last| self.done[last].1)
     }
 
-    /// The latest of those that left the longest text that `read` begins with, overwritten or not.
+    /// Returns the latest write, overwritten or not, of the longest written prefix of `read`.
     pub(super) fn source(&self, deeds: &Deeds<'a>, read: &Deed<'_>) -> Option<u32> {
         let text = self.texts.of_text(read.text?).next()? as usize;
         let of_text = &self.places[self.begins[text] as usize..self.begins[text + 1] as usize];
@@ -106,7 +107,8 @@ impl<'a> Bases<'a> {
         begun.checked_sub(1).map(|last| of_text[last])
     }
 
-    /// The epoch of a read, probably, and whether it is certain; `None` if there is none.
+    /// Returns the likely epoch of `read` and whether it is certain, or `None` if no epoch is
+    /// possible.
     fn base(&self, deeds: &Deeds<'a>, read: &Deed<'_>) -> Option<(u32, bool)> {
         let overwritten_ns = self.overwritten_ns(read);
         let texts = read.text.into_iter().flat_map(|text| self.texts.of_text(text));
@@ -131,7 +133,7 @@ impl<'a> Bases<'a> {
         found.map(|found| (found, true))
     }
 
-    /// The epochs of all reads.
+    /// Assigns an epoch to every read.
     pub(super) fn epochs(&self, deeds: &Deeds<'a>) -> Reads {
         let mut reads = Reads { dated: Vec::with_capacity(deeds.reads.len()), lost: None };
         for (number, read) in (0..).zip(&deeds.reads) {
@@ -146,7 +148,7 @@ impl<'a> Bases<'a> {
                 }
             }
         }
-        // Reads are in the order of their invocations already.
+        // The sort is stable, and the reads are already in invocation order.
         reads.dated.sort_by_key(|dated| (dated.base, deeds.reads[dated.read as usize].length()));
         reads
     }

@@ -1,4 +1,4 @@
-//! The operations of one key as far as its text goes.
+//! Extracts one key's reads, writes and appends, each with its text and real-time interval.
 
 use std::borrow::Cow;
 
@@ -7,20 +7,20 @@ use crate::history::interval::{NEVER, interval};
 use crate::history::operation::{Function, Operation, Outcome};
 use crate::history::values::ValueId;
 
-/// One operation. The text is as JSON has it between its quotes: each character is written by
-/// itself, so texts begin and end alike exactly if what is written of them does.
+/// A read, write or append of a string. The text stays JSON-escaped; each character is escaped
+/// independently, so prefixes and suffixes are preserved.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Deed<'a> {
     pub(super) place: u32,
-    /// What was read, written or appended; `None` for null.
+    /// The text read, written or appended, or `None` for null.
     pub(super) text: Option<&'a str>,
     pub(super) invoked_ns: i64,
-    /// [`NEVER`] if it need not have happened.
+    /// [`NEVER`] if the operation need not have taken effect.
     pub(super) returned_ns: i64,
 }
 
 impl Deed<'_> {
-    /// How long the text is; null comes before the empty text.
+    /// Returns the text's length plus one, or 0 for null, so that null sorts before the empty text.
     pub(super) fn length(&self) -> usize {
         self.text.map_or(0, |text| text.len() + 1)
     }
@@ -30,20 +30,21 @@ impl Deed<'_> {
     }
 }
 
-/// The operations of a key, each kind in the order of invocations.
+/// The string operations of one key, each list in invocation order.
 #[derive(Debug, Default)]
 pub(super) struct Deeds<'a> {
     pub(super) reads: Vec<Deed<'a>>,
-    /// Writes, and compare-and-sets, which leave a text whatever they found. The first one stands
-    /// for the null before all of them.
+    /// Writes and compare-and-sets, which replace the whole text. The first entry is the initial
+    /// null.
     pub(super) resets: Vec<Deed<'a>>,
     pub(super) appends: Vec<Deed<'a>>,
-    /// Whether there are compare-and-sets: what they found is not looked at here.
+    /// Whether the key has compare-and-sets, whose expected values this algorithm ignores.
     pub(super) has_cas: bool,
 }
 
 impl<'a> Deeds<'a> {
-    /// `None` if some operation is not one of one text.
+    /// Collects the operations at `indices`. Returns `None` unless all are string operations on one
+    /// key.
     pub(super) fn of(history: &'a History, places: &[u32]) -> Option<Deeds<'a>> {
         let mut deeds = Deeds::default();
         deeds.resets.push(Deed {
@@ -80,13 +81,13 @@ impl<'a> Deeds<'a> {
             (Function::Other(_), _) => (&mut self.appends, operation.argument),
         };
         let text = match history.value(value) {
-            // Null is no text to append.
+            // Null cannot be appended.
             _ if value == ValueId::NULL && matches!(operation.f, Function::Other(_)) => {
                 return None;
             }
             _ if value == ValueId::NULL => None,
             Cow::Borrowed(json) => Some(json.strip_prefix('"')?.strip_suffix('"')?),
-            // No text is made of parts.
+            // A string is always borrowed from the history, so this is another kind of value.
             Cow::Owned(_) => return None,
         };
         let (invoked_ns, returned_ns) = interval(history, operation);
@@ -95,7 +96,7 @@ impl<'a> Deeds<'a> {
     }
 }
 
-/// Whether `to` may come of `from` by appends alone.
+/// Returns whether appends alone can turn `from` into `to`.
 pub(super) fn grows(from: Option<&str>, to: Option<&str>) -> bool {
     match (from, to) {
         (None, _) => true,

@@ -1,22 +1,22 @@
-//! Texts that are written, appended to and read: a read names the writes and appends that made it.
+//! Checks keys holding strings that are written, appended to and read. A read's text reveals the
+//! write and the appends that produced it.
 //!
-//! An *epoch* of a key begins with a write (or with the null that was there before) and ends with
-//! the next one. Between them the text only grows, by what is appended. So the text of a read tells
-//! much of the past ([`Bases`] says when it tells in which epoch the read was):
+//! An *epoch* of a key starts with a write (or the initial null) and ends at the next write. Within
+//! it the text only grows by appends. Once a read's epoch is known ([`EpochIndex`]), two rules
+//! hold:
 //!
-//! - Within an epoch of two reads one begins with the other, and the later one is no shorter.
-//! - An append that began after the epoch had, and returned before a read of the same epoch began,
-//!   is in what that read saw.
+//! - Of two reads in one epoch, one is a prefix of the other, and the later one is no shorter.
+//! - An append that began after the epoch started, and returned before a read of that epoch began,
+//!   is contained in the read.
 //!
-//! Either broken refutes the key with two to four operations ([`refute`]). Where nothing is broken,
-//! the reads' texts give the order of the appends, each epoch is one block of operations, and
-//! blocks are sorted as the zones of registers are ([`order`]). Everything here is about linear in
-//! the bytes of the history, where the search tries orders of appends that only a later read tells
-//! apart.
+//! A violation of either rule refutes the key with two to four operations ([`refute`]). Otherwise
+//! the reads determine the order of the appends, each epoch forms one block, and the blocks are
+//! sorted like register zones ([`order`]). This is roughly linear in the history's bytes, whereas
+//! the general search tries append orders that only a later read distinguishes.
 //!
-//! Nothing is believed: an order is replayed, and a refutation is verified against the whole key by
-//! [`verify::texts`](super::verify::texts), which shares no code with this. Texts that fit in
-//! several ways leave the key to the search.
+//! Results are not trusted: an order is replayed, and a refutation is checked against the whole key
+//! by [`verify::texts`](super::verify::texts), which shares no code with this module. Keys with
+//! ambiguous texts are left to the general search.
 
 mod bases;
 mod deeds;
@@ -32,17 +32,17 @@ use crate::history::History;
 
 pub(super) use self::refute::Window;
 
-/// What the texts tell of a key.
+/// Unverified result of analysing a key's texts.
 pub(super) enum Told {
-    /// The places of its operations in an order that is probably a linearization.
+    /// A candidate linearization, as operation indices.
     Order(Vec<usize>),
-    /// A few operations that probably refute it, in the order of their invocations.
+    /// A candidate counterexample of a few operations, in invocation order.
     Refuted(Window),
-    /// Nothing for certain.
+    /// The texts do not decide the key.
     Nothing,
 }
 
-/// What the texts tell of the key whose operations are at `places`.
+/// Analyses the texts of the key whose operations are at `indices`.
 pub(super) fn told(history: &History, places: &[u32]) -> Told {
     let Some(deeds) = Deeds::of(history, places) else {
         return Told::Nothing;

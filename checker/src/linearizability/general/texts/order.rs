@@ -1,26 +1,25 @@
-//! The order that the texts tell.
+//! Builds a linearization of a string key from the texts of its reads.
 //!
-//! Each epoch is a block: its beginning, then its reads and what they saw appended, by length. A
-//! block must come before another if one of its operations returned before one of the other's
-//! began: before its last invocation, if `first` is the first return and `last` the last invocation
-//! of each. Sorted by the smaller of the two, every such pair is in order, unless both must come
-//! first (Gibbons and Korach 1997). What nobody saw appended stands at the end of an epoch: the
-//! latest that began before it returned.
+//! Each epoch forms a block: its write, then its reads and the appends they observed, by length. A
+//! block must precede another if its first return is before the other's last invocation. Sorting by
+//! the smaller of a block's first return and last invocation satisfies all such pairs, unless two
+//! blocks must each come first (Gibbons and Korach 1997). An unobserved append goes at the end of
+//! the latest epoch that began before it returned.
 
 use super::bases::Reads;
 use super::deeds::{Deed, Deeds};
 use super::pieces::{Pieces, TakenApart};
 
-/// An epoch.
+/// One epoch's operations, which are contiguous in the linearization.
 struct Block {
-    /// Its operations, in order, within [`Blocks::places`].
+    /// Start of the block's range in [`EpochBlocks::indices`].
     begin: usize,
     end: usize,
     first_return_ns: i64,
     last_invocation_ns: i64,
 }
 
-/// All epochs, as they are made.
+/// The blocks of all epochs, in order of creation.
 struct Blocks {
     places: Vec<u32>,
     blocks: Vec<Block>,
@@ -41,7 +40,7 @@ impl Blocks {
         let Some(block) = self.blocks.last_mut() else { return };
         block.first_return_ns = block.first_return_ns.min(deed.returned_ns);
         block.last_invocation_ns = block.last_invocation_ns.max(deed.invoked_ns);
-        // The null before all operations is none of them.
+        // The initial null is not an operation of the history.
         if deed.invoked_ns != i64::MIN {
             self.places.push(deed.place);
             block.end = self.places.len();
@@ -49,8 +48,8 @@ impl Blocks {
     }
 }
 
-/// The places of the operations in an order that is a linearization if the texts fit in one way
-/// only and there is any; `None` if they do not fit.
+/// Returns a candidate linearization as operation indices, or `None` if the texts are inconsistent.
+/// It is valid if the key is linearizable and its texts decompose uniquely.
 pub(super) fn order(
     deeds: &Deeds<'_>,
     reads: &Reads,
@@ -110,7 +109,7 @@ fn sorted<'d>(blocks: Blocks, unseen: impl Iterator<Item = &'d Deed<'d>>) -> Vec
             latest_ns
         })
         .collect();
-    // In the order of their invocations.
+    // The unobserved appends arrive in invocation order.
     let mut unseen: Vec<(usize, u32)> = unseen
         .map(|append| {
             (begun.partition_point(|&begun_ns| begun_ns <= append.returned_ns), append.place)
@@ -120,7 +119,7 @@ fn sorted<'d>(blocks: Blocks, unseen: impl Iterator<Item = &'d Deed<'d>>) -> Vec
     let mut unseen = unseen.into_iter().peekable();
     let mut order = Vec::with_capacity(places.len() + unseen.len());
     for (number, block) in (1..).zip(&blocks) {
-        // Before the first block there is only null, to which may be appended too.
+        // Appends before the first block extend the initial null.
         while let Some((_, place)) = unseen.next_if(|&(blocks_before, _)| blocks_before < number) {
             order.push(place as usize);
         }

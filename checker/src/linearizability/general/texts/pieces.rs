@@ -1,35 +1,34 @@
-//! A text taken apart into what was appended.
+//! Decomposes a read's text into the pieces that were appended.
 
 use super::bases::Dated;
 use super::deeds::Deeds;
 use super::prefixes::Prefixes;
 
-/// What was appended, by text. The empty text is none: it is in every text everywhere.
+/// The appends of a key, indexed by text. Empty appends are omitted, since they match everywhere.
 pub(super) struct Pieces<'a> {
     texts: Prefixes<'a>,
-    /// Places among [`Deeds::appends`]: those of one text after the other, of one text by
-    /// invocation.
+    /// Indices into [`TextOps::appends`], grouped by text and in invocation order within a group.
     places: Vec<u32>,
-    /// Where those of each text begin.
+    /// Offset of each text's group in `indices`.
     begins: Vec<u32>,
 }
 
-/// A piece of a text.
+/// One appended piece within a read's text.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Piece {
-    /// Its place among the different texts.
+    /// Id of the piece among the distinct appended texts.
     pub(super) text: u32,
-    /// Where it ends in the whole.
+    /// Byte offset in the read's text at which the piece ends.
     pub(super) end: usize,
 }
 
-/// What the longest read of an epoch is made of, behind what the epoch began with.
+/// The appended pieces that make up an epoch's longest read, after the text of the epoch's write.
 #[derive(Debug)]
 pub(super) struct TakenApart {
     pub(super) pieces: Vec<Piece>,
-    /// How much of the text that explains.
+    /// Number of bytes of the read that the write and the pieces explain.
     pub(super) end: usize,
-    /// Whether no other piece fitted anywhere.
+    /// Whether only one piece matched at each offset.
     pub(super) is_only_way: bool,
 }
 
@@ -41,7 +40,7 @@ impl<'a> Pieces<'a> {
             .zip(0..)
             .filter_map(|(text, place)| Some((different.find(text)?, place)))
             .collect();
-        // Within a text the order of the invocations is that of the places.
+        // Within a text, index order is invocation order.
         grouped.sort_unstable();
         let mut begins = vec![0; different.len() + 1];
         grouped.iter().for_each(|&(text, _)| begins[text as usize + 1] += 1);
@@ -55,22 +54,22 @@ impl<'a> Pieces<'a> {
         }
     }
 
-    /// How many different texts there are.
+    /// Returns the number of distinct appended texts.
     pub(super) fn len(&self) -> usize {
         self.texts.len()
     }
 
-    /// Where a text stands among the different ones.
+    /// Returns the id of `text` among the distinct appended texts.
     pub(super) fn find(&self, text: &str) -> Option<u32> {
         self.texts.find(text)
     }
 
-    /// The places of the appends of one text among [`Deeds::appends`], by invocation.
+    /// Returns the appends of one text, as indices into [`TextOps::appends`] in invocation order.
     pub(super) fn appends(&self, text: u32) -> &[u32] {
         &self.places[self.begins[text as usize] as usize..self.begins[text as usize + 1] as usize]
     }
 
-    /// Takes the longest read of an epoch apart. Where several pieces fit, the longest is taken.
+    /// Decomposes the longest read of `epoch`, choosing the longest piece where several match.
     pub(super) fn take_apart(&self, deeds: &Deeds<'a>, epoch: &[Dated]) -> TakenApart {
         let mut apart = TakenApart { pieces: Vec::new(), end: 0, is_only_way: true };
         let Some(last) = epoch.last() else { return apart };

@@ -1,10 +1,10 @@
-//! Which of many texts another one begins with.
+//! Finds all strings of a fixed set that are prefixes of a given string.
 
-/// Different texts, sorted. Those that begin with one another are linked.
+/// Sorted, distinct strings, each linked to its longest proper prefix in the set.
 #[derive(Debug, Default)]
 pub(super) struct Prefixes<'a> {
     texts: Vec<&'a str>,
-    /// Of each the longest other one that it begins with; [`NONE`] if there is none.
+    /// For each string, the index of its longest proper prefix in `texts`, or [`NONE`].
     shorter: Vec<u32>,
 }
 
@@ -15,7 +15,7 @@ impl<'a> Prefixes<'a> {
         texts.sort_unstable();
         texts.dedup();
         let mut shorter = Vec::with_capacity(texts.len());
-        // What begins with a text follows it at once.
+        // In sorted order, the extensions of a string directly follow it.
         for (place, text) in texts.iter().enumerate() {
             let mut candidate = (place as u32).wrapping_sub(1);
             while candidate != NONE && !text.starts_with(texts[candidate as usize]) {
@@ -34,15 +34,15 @@ impl<'a> Prefixes<'a> {
         self.texts[place as usize]
     }
 
-    /// Where a text stands, if it is one of them.
+    /// Returns the index of `text`, if it is in the set.
     pub(super) fn find(&self, text: &str) -> Option<u32> {
         self.texts.binary_search(&text).ok().map(|place| place as u32)
     }
 
-    /// The places of those that `text` begins with, the longest first.
+    /// Returns the indices of the strings that are prefixes of `text`, longest first.
     pub(super) fn of_text(&self, text: &str) -> impl Iterator<Item = u32> {
-        // The last one that is not behind `text` in the order begins with the longest of them, or
-        // is it.
+        // The longest prefix of `text` is also a prefix of the last string that sorts at or before
+        // `text`.
         let behind = self.texts.partition_point(|other| *other <= text) as u32;
         let mut place = behind.wrapping_sub(1);
         while place != NONE && !text.starts_with(self.texts[place as usize]) {

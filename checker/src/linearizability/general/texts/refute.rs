@@ -1,4 +1,4 @@
-//! The few operations of a key that no order can explain, by what their texts tell.
+//! Finds a few operations of a string key whose texts rule out any linearization.
 
 use rustc_hash::FxHashMap;
 
@@ -7,21 +7,22 @@ use super::deeds::{Deed, Deeds, grows};
 use super::pieces::{Pieces, TakenApart};
 use crate::sorting::LightSort as _;
 
-/// Operations that refute a key, by their places, in the order of their invocations.
+/// A counterexample for a string key, as operation indices in invocation order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in super::super) struct Window {
     pub(in super::super) places: Vec<usize>,
-    /// The read that has no place.
+    /// The read that cannot be linearized.
     pub(in super::super) stuck: usize,
-    /// When that was certain: it had returned.
+    /// Return time of `stuck`, when the violation became certain.
     pub(in super::super) certain_ns: i64,
 }
 
 impl Window {
-    /// `others` either returned before `read` or need not have.
+    /// Builds a counterexample around `read`. Each of `others` returned before `read` or is
+    /// optional.
     fn of(read: &Deed<'_>, others: &[&Deed<'_>]) -> Window {
         let mut deeds: Vec<&Deed<'_>> = others.iter().copied().chain([read]).collect();
-        // The null before all operations is none of them.
+        // The initial null is not an operation of the history.
         deeds.retain(|deed| deed.invoked_ns != i64::MIN);
         deeds.light_sort_by_key(|deed| (deed.invoked_ns, deed.place));
         deeds.dedup_by_key(|deed| deed.place);
@@ -33,7 +34,7 @@ impl Window {
     }
 }
 
-/// What refutes the key, the earliest of what is found; of equals, the fewest operations.
+/// Returns the counterexample that became certain first, preferring fewer operations on a tie.
 pub(super) fn window(
     deeds: &Deeds<'_>,
     bases: &Bases<'_>,
@@ -62,8 +63,8 @@ pub(super) fn window(
     found.min_by_key(|window| (window.certain_ns, window.places.len()))
 }
 
-/// A read whose text goes back to nothing, with what had overwritten all that it may go back to,
-/// and the latest of that.
+/// Builds the counterexample for a read without a possible epoch: the read, its likely source, and
+/// the write that overwrote every possible source.
 fn from_nothing(deeds: &Deeds<'_>, bases: &Bases<'_>, read: &Deed<'_>) -> Window {
     let overwritten_ns = bases.overwritten_ns(read);
     let is_it = |reset: &&Deed<'_>| {
@@ -75,7 +76,7 @@ fn from_nothing(deeds: &Deeds<'_>, bases: &Bases<'_>, read: &Deed<'_>) -> Window
     Window::of(read, &others)
 }
 
-/// What may still be looked at, so that no history takes long here.
+/// Remaining appends and bytes that may be scanned, which bounds the time on any history.
 struct Work {
     appends: usize,
     bytes: usize,
@@ -96,21 +97,21 @@ impl Work {
     }
 }
 
-/// An epoch with the reads that were certainly in it.
+/// An epoch and the reads that certainly belong to it.
 struct Epoch<'e, 'a> {
     deeds: &'e Deeds<'a>,
     pieces: &'e Pieces<'a>,
     base: &'e Deed<'a>,
-    /// By length.
+    /// The reads, sorted by length.
     reads: Vec<&'e Deed<'a>>,
     apart: &'e TakenApart,
-    /// Whether the text that was taken apart is that of the last of `reads`.
+    /// Whether `decomposition` describes the last of `reads`.
     is_whole: bool,
 }
 
 impl Epoch<'_, '_> {
-    /// Two reads of which neither begins with the other, or of which the longer one returned before
-    /// the other began.
+    /// Finds two reads of which neither is a prefix of the other, or of which the longer returned
+    /// before the shorter began.
     fn two_reads(&self) -> Option<Window> {
         let forked = self
             .reads
@@ -135,7 +136,8 @@ impl Epoch<'_, '_> {
         found
     }
 
-    /// A read with a piece that nobody appended, or not so often by then.
+    /// Finds a read containing a piece that had not been appended, or not that often, when it
+    /// returned.
     fn made_up(&self) -> Option<Window> {
         if !self.apart.is_only_way || !self.is_whole {
             return None;
@@ -161,18 +163,18 @@ impl Epoch<'_, '_> {
             }
             *used += 1;
         }
-        // Behind the last piece stands something that none begins.
+        // Any text after the last piece matches no append.
         shows(self.apart.end + 1).map(|read| Window::of(read, &[self.base]))
     }
 
-    /// A read that lacks what was appended after the epoch had begun, and before the read did.
+    /// Finds a read that lacks an append which ran entirely between the epoch's start and the read.
     fn missing(&self, work: &mut Work) -> Option<Window> {
-        // Who knew first that the epoch had begun.
+        // The first operation to return that proves the epoch had started.
         let known =
             self.reads.iter().copied().chain([self.base]).min_by_key(|deed| deed.returned_ns)?;
         let mut by_invocation = self.reads.clone();
         by_invocation.light_sort_by_key(|read| read.invoked_ns);
-        // From each on the shortest.
+        // For each position, the shortest read invoked from there on.
         let mut shortest = by_invocation.clone();
         for place in (1..shortest.len()).rev() {
             if shortest[place].length() < shortest[place - 1].length() {
@@ -212,5 +214,5 @@ impl Epoch<'_, '_> {
     }
 }
 
-/// Most operations of a window.
+/// Maximum number of supporting operations in a counterexample.
 const SHOWN_MAX: usize = 8;

@@ -1,5 +1,5 @@
-//! The verifier of claims: a few conditions each, counted over the object's operations in one pass.
-//! It shares nothing with what found them.
+//! Verifies claims. Each is a few conditions, evaluated over the object's operations independently
+//! of the code that found the claim.
 
 use std::collections::HashSet;
 
@@ -11,11 +11,11 @@ use crate::model::{
     Counter, CounterOp, ModelChoice, Mutex, MutexOp, Queue, QueueOp, Set, SetOp, Value,
 };
 
-/// Checks that a claim is true of the object of this model whose operations are at `places`, and
-/// that it leaves the object no order.
+/// Checks that `claim` holds for the object whose operations are at `indices`, which proves the
+/// object not linearizable.
 ///
 /// # Errors
-/// If it names operations that are not the object's or says of them what is not so.
+/// If the claim cites another object's operations or is false.
 pub fn claim(
     history: &History,
     choice: ModelChoice,
@@ -43,8 +43,7 @@ fn at<Op>(items: &[Seen<Op>], place: usize) -> Option<&Seen<Op>> {
     items.iter().find(|item| item.place == place)
 }
 
-/// `None` and `false` both mean no: an operation that is not there, or a condition that does not
-/// hold.
+/// Returns `Some(true)` if a queue claim holds. `None` and `Some(false)` both reject it.
 pub(in super::super) fn queue(items: &[Seen<QueueOp>], claim: &Claim) -> Option<bool> {
     let enqueues = |value: &Value| {
         items
@@ -62,12 +61,12 @@ pub(in super::super) fn queue(items: &[Seen<QueueOp>], claim: &Claim) -> Option<
         QueueOp::Enqueue(value) => Some(value),
         _ => None,
     };
-    // Whether nothing can have taken `value`, enqueued once, before `until_ns` or at it.
+    // Whether `value` was enqueued once and cannot have been dequeued at or before `until_ns`.
     let stays_until = |value: &Value, until_ns: i64| {
         let unseen = items
             .iter()
             .any(|item| item.op == QueueOp::DequeueUnseen && item.invoked_ns <= until_ns);
-        // A known dequeue took it, so an unseen one did not.
+        // If a known dequeue returned the value, no indeterminate one removed it.
         let known = !dequeues(value).is_empty();
         enqueues(value).len() == 1
             && (known || !unseen)
@@ -161,8 +160,8 @@ pub(in super::super) fn set(items: &[Seen<SetOp>], claim: &Claim) -> Option<bool
     })
 }
 
-/// What had certainly been added lies below every read, what may have been above it; negative
-/// amounts the other way round.
+/// Returns whether `read` lies outside the bounds that the certain and possible adds give,
+/// including negative amounts.
 pub(in super::super) fn counter(items: &[Seen<CounterOp>], read: usize) -> Option<bool> {
     let read = at(items, read)?;
     let CounterOp::Read(seen) = read.op else { return None };
@@ -176,9 +175,9 @@ pub(in super::super) fn counter(items: &[Seen<CounterOp>], read: usize) -> Optio
     Some(seen < least || seen > most)
 }
 
-/// Acquires and releases take turns: within any stretch the one kind happens at most once more than
-/// the other, and from the beginning, when the lock is free, releases never more often than
-/// acquires.
+/// Returns whether the span from `first` to `last` breaks the alternation of acquires and releases.
+/// In any span one kind may exceed the other by at most one; from the start, when the lock is free,
+/// releases may not exceed acquires.
 pub(in super::super) fn mutex(
     items: &[Seen<MutexOp>],
     first: Option<usize>,

@@ -1,5 +1,5 @@
-//! A [`Set`] whose reads stay text, for replays: a set that is read whole a thousand times would be
-//! made anew for each of them.
+//! A [`Set`] model for replays that keeps read results as JSON text, instead of building a set for
+//! every read.
 
 use std::hash::{Hash, Hasher};
 
@@ -12,12 +12,12 @@ pub(super) struct SetInPlace;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum InPlace {
-    /// The list that a read saw.
+    /// A read, with the unparsed list that it returned.
     Saw(Value),
     Other(SetOp),
 }
 
-/// The elements, each with the last read that saw it.
+/// The elements of a set, each marked with the number of the last read that listed it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Elements {
     len: usize,
@@ -32,7 +32,7 @@ impl Hash for Elements {
     }
 }
 
-/// The number of what was removed.
+/// Mark of an element that was removed.
 const GONE: u32 = NONE - 1;
 
 impl Elements {
@@ -67,7 +67,7 @@ impl Elements {
         }
     }
 
-    /// Whether a read saw exactly these elements, each once.
+    /// Returns whether the list in `json` holds exactly these elements, each once.
     fn are(&mut self, json: &str) -> bool {
         if count(json) != Some(self.len) {
             return false;
@@ -75,7 +75,8 @@ impl Elements {
         self.reads += 1;
         let mut are = true;
         let read = each_item(json, |item| {
-            // As many as there are, none of them twice and none of them foreign.
+            // The counts are equal, so it suffices that no element is repeated or absent from the
+            // set.
             are &= self.mark(item).is_some_and(|last| last != self.reads);
             if are {
                 self.set(item, self.reads);
@@ -118,7 +119,7 @@ impl Model for SetInPlace {
             InPlace::Other(SetOp::Contains(value, there)) => {
                 return state.mark(Item::of(&value.to_string())).is_some() == *there;
             }
-            // Null, which is the empty set.
+            // A read of null means the empty set.
             InPlace::Other(SetOp::Read(values)) => return values.is_empty() && state.len == 0,
             InPlace::Other(SetOp::Twice(_)) => return false,
         }

@@ -1,8 +1,9 @@
-//! The verifier of what texts refute: it names every write that a read's text may go back to, by
-//! looking at all of them. It shares nothing with what found the operations, and more with the
-//! definition: the last write before a read, in any order, had begun when the read returned, left a
-//! text that the read's begins with, and was not followed by one that had returned when the read
-//! began.
+//! Verifies counterexamples for string keys, by scanning all writes from which a read's text could
+//! derive.
+//!
+//! It shares no code with the algorithm, and follows the definition: the last write before a read
+//! began before the read returned, wrote a prefix of the read's text, and was not followed by a
+//! write that returned before the read began.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use super::super::claim::seen;
 use crate::history::History;
 use crate::model::{Kv, RegisterOp, Value};
 
-/// A value that a read saw, or a write left, and when.
+/// A value that was read or written, with the operation's interval.
 #[derive(Debug, Clone)]
 struct Shown {
     value: Value,
@@ -24,15 +25,15 @@ impl Shown {
     fn of(value: &Value, invoked_ns: i64, returned_ns: i64) -> Shown {
         Shown {
             value: value.clone(),
-            // Whoever appends to null appends to the empty text.
+            // Appending to null is the same as appending to the empty text.
             text: if *value == Value::Null { Some(String::new()) } else { value.text() },
             invoked_ns,
             returned_ns,
         }
     }
 
-    /// What stands behind `from`, if this can have come of it by appends alone; `None` if it
-    /// cannot.
+    /// Returns the suffix that appends must have added to `from` to give this value, or `None` if
+    /// that is impossible.
     fn behind<'a>(&'a self, from: &Shown) -> Option<&'a str> {
         if from.value == self.value {
             return Some("");
@@ -48,12 +49,12 @@ struct Append {
     returned_ns: i64,
 }
 
-/// The operations of one key, of its reads only those that are named.
+/// The writes and appends of one key, and the reads that the counterexample cites.
 struct Key {
-    /// What it held at first, and what writes and compare-and-sets left.
+    /// The initial null, and the values of all writes and compare-and-sets.
     left: Vec<Shown>,
     appends: Vec<Append>,
-    /// The places of `appends` that are named.
+    /// Indices into `appends` of those that the counterexample cites.
     named: Vec<usize>,
     reads: Vec<Shown>,
 }
@@ -91,8 +92,8 @@ impl Key {
         Some(key)
     }
 
-    /// The only one that can have been the last of `left` before `read`. `Ok(None)` if there are
-    /// several, an error if there is none.
+    /// Returns the only write that can be the last before `read`, `Ok(None)` if several can, or an
+    /// error if none can.
     fn base(&self, read: &Shown) -> Result<Option<usize>, NoBase> {
         let done = self.left.iter().filter(|left| left.returned_ns < read.invoked_ns);
         let overwritten_ns = done.map(|left| left.invoked_ns).max().unwrap_or(i64::MIN);
@@ -106,7 +107,7 @@ impl Key {
         Ok(possible.next().is_none().then_some(first))
     }
 
-    /// Whether `read` cannot be, by what is named.
+    /// Returns whether the cited operations rule out `read`.
     fn is_impossible(&self, read: &Shown) -> bool {
         let base = match self.base(read) {
             Err(NoBase) => return true,
@@ -118,7 +119,7 @@ impl Key {
         self.is_made_up(read, &self.left[base]) || known.any(|known| self.contradicts(known, read))
     }
 
-    /// `known` is what the key held at some time after the last write before `read`.
+    /// Returns whether `read` conflicts with `known`, a value that the key held in the same epoch.
     fn contradicts(&self, known: &Shown, read: &Shown) -> bool {
         let Some(behind) = read.behind(known) else {
             return known.returned_ns < read.invoked_ns || known.behind(read).is_none();
@@ -133,9 +134,8 @@ impl Key {
         })
     }
 
-    /// Whether what stands behind `base` cannot be made of what had been appended when `read`
-    /// returned. Only where one piece at most fits everywhere: then there is no other way to make
-    /// it.
+    /// Returns whether the suffix of `read` after `base` cannot be built from the appends invoked
+    /// before `read` returned. Returns false if the decomposition is ambiguous.
     fn is_made_up(&self, read: &Shown, base: &Shown) -> bool {
         let Some(mut behind) = read.behind(base) else { return false };
         let mut left: HashMap<&str, usize> = HashMap::new();
@@ -164,12 +164,12 @@ impl Key {
     }
 }
 
-/// A read that no write can have led to.
+/// Error for a read that cannot derive from any write.
 #[derive(Debug, PartialEq, Eq)]
 struct NoBase;
 
-/// Whether the operations of `window` show that the key with the operations at `places` has no
-/// order, whatever the others did.
+/// Returns whether the operations in `window` prove the key at `indices` not linearizable,
+/// regardless of the others.
 pub(in super::super) fn refutes(history: &History, places: &[u32], window: &[usize]) -> bool {
     let key = Key::of(history, places, window);
     key.is_some_and(|key| key.reads.iter().any(|read| key.is_impossible(read)))

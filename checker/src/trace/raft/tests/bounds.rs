@@ -1,4 +1,5 @@
-//! T14, T15, and what bounds the memory.
+//! Tests rules T14 (bounded message and append rates) and T15 (progress after healing), and the
+//! checker's memory bounds.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -11,7 +12,8 @@ use crate::trace::raft::event::Role;
 use crate::trace::raft::slots::SLOTS_MAX;
 use crate::trace::{Calm, Conditions, Promise};
 
-/// A row is a millisecond, so a second of health lines needs their clock pushed.
+/// Returns the rules violated by health events with the given message rates. Their timestamps are
+/// rewritten to be a second apart, because scenario rows are a millisecond apart.
 fn health(per_second: &[u64], appends: u64) -> Vec<&'static str> {
     let mut story = String::from(ELECTED);
     let mut messages = 0;
@@ -147,7 +149,7 @@ fn a_node_that_stays_away_bounds_the_memory_and_is_told_of() {
     assert!(note.starts_with("a node lagged so far behind that its events up to index "), "{note}");
 }
 
-/// n1 leads n2, and n3 if all three take part, through so many entries.
+/// Checks a trace in which leader n1 commits `n_entries` entries on the first `n_nodes` nodes.
 fn long(n_entries: u64, n_nodes: usize, n_slots_max: usize) -> RaftRules {
     let nodes = ["n1", "n2", "n3"];
     let voters: Vec<String> = nodes.map(str::to_owned).into();

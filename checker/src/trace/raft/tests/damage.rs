@@ -1,4 +1,4 @@
-//! Damaged files: what is said of the node, and that the rest is judged.
+//! Tests that a damaged trace is reported for its node and the other traces are still checked.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -7,7 +7,7 @@ use super::{SERVED, names, settled, texts};
 use crate::trace::raft::RaftRules;
 use crate::trace::{Conditions, NodeTraces};
 
-/// A story with messages, so that each node's words rest on the other's.
+/// Scenario with messages, so that the traces of n1 and n2 depend on each other. n3 votes twice.
 const TALKED: &str = "
     n1 vote 1 n1
     n1 send n2 vote 1
@@ -32,7 +32,7 @@ const TALKED: &str = "
     n3 vote 1 n3
 ";
 
-/// The names of the rules that are broken and the doubts, by node.
+/// Returns the names of the violated rules, and each node's parse errors and warnings.
 fn told(
     texts: &BTreeMap<&str, String>,
     conditions: &Conditions,
@@ -61,7 +61,6 @@ fn check_damaged(change: impl Fn(&str, &str) -> Option<String>, rules: &[&str], 
     );
 }
 
-/// The first lines of a text.
 fn head(text: &str, n_lines: usize) -> String {
     text.split_inclusive('\n').take(n_lines).collect()
 }
@@ -71,7 +70,7 @@ fn whole_traces_leave_no_doubt() {
     check_damaged(|_, text| Some(text.to_owned()), &["trace T2"], &[]);
 }
 
-/// Without its last lines a voter seems not to have fsynced, or not to have voted.
+/// Without its last lines, a voter would appear not to have fsynced or voted.
 #[test]
 fn a_tail_that_somebody_cut_off_is_noticed_by_what_the_node_sent() {
     for kept in 3..6 {
@@ -162,7 +161,7 @@ fn a_message_that_came_before_it_left_shows_clocks_that_disagree() {
     );
 }
 
-/// A stale read is no evidence between clocks that disagree, however late that shows.
+/// Clock skew invalidates the evidence for a stale read, even if the skew only shows later.
 #[test]
 fn a_stale_read_between_clocks_that_disagree_is_not_reported() {
     let story =
@@ -183,7 +182,7 @@ fn of_nodes_that_still_ran_a_missing_event_means_nothing() {
     assert_eq!(told(&texts, &Conditions::default()).0, [""; 0]);
 }
 
-/// Drained in any pieces, cut anywhere, and judged on the way: the same word.
+/// The result must not depend on the chunk size or on checks between chunks.
 #[test]
 fn judged_while_it_grows_a_trace_gets_the_same_word() {
     let texts = texts(TALKED);
@@ -195,7 +194,7 @@ fn judged_while_it_grows_a_trace_gets_the_same_word() {
                 let begin = (round * piece).min(text.len());
                 rules.feed(node, &text.as_bytes()[begin..(begin + piece).min(text.len())]);
             }
-            // All bytes up to here were written by then; here nothing is known of when.
+            // The chunks have no known write time, so settle only up to time 0.
             rules.settle(0);
         }
         rules.finish();
@@ -218,7 +217,7 @@ fn events_are_judged_once_everything_that_they_rest_on_was_drained() {
     assert_eq!(names(&rules.violations(&settled())), ["trace T2"]);
 }
 
-/// Files read side by side, one of them not there, one not readable.
+/// Covers complete files, a missing file and an unreadable file.
 #[test]
 fn files_are_read_side_by_side() {
     let texts = texts(TALKED);

@@ -1,4 +1,5 @@
-//! T1, T2, T3, T7, T20: votes, leaders, and what never goes back.
+//! Tests rules T1, T2, T3, T7 and T20: election safety, single votes, monotonic terms and indices,
+//! leader completeness, and stepping down.
 
 use super::{ELECTED, SERVED, check, check_five};
 
@@ -75,7 +76,7 @@ fn t2_a_restart_does_not_forget_a_vote() {
     );
 }
 
-/// A wiped node returns as another member, which owes nothing to the votes of the first.
+/// A wiped node rejoins as a new member, which is not bound by the old member's votes.
 #[test]
 fn t2_a_new_member_on_the_same_node_votes_anew() {
     let wiped = "
@@ -125,7 +126,7 @@ fn t3_commit_and_applied_grow_within_a_life() {
     check(&again, &[]);
 }
 
-/// n1 is cut off with an entry that n2 and n3 never see; n2 leads term 2.
+/// Scenario in which n3 wins term 2 without the entry that n1 and n2 committed in term 1.
 const DEPOSED: &str = "
     n1 vote 1 n1
     n2 vote 1 n1
@@ -156,8 +157,8 @@ fn t7_a_commit_that_is_told_after_the_election_is_compared_too() {
     check(&late, &["trace T7"]);
 }
 
-/// The false alarm of evidence §5.2: a paused candidate wins a stale term when higher terms have
-/// committed long since.
+/// Guards against the false positive of evidence §5.2: a paused candidate wins a stale term long
+/// after higher terms have committed entries.
 #[test]
 fn t7_a_paused_candidate_that_wins_a_stale_term_late_owes_nothing_to_higher_terms() {
     let paused = "
@@ -200,7 +201,7 @@ fn t20_a_leader_that_hears_of_a_higher_term_leads_no_longer() {
     check(&format!("{told}\n n1 send n2 append 1"), &["trace T20"]);
     check(&format!("{told}\n n1 vote 2 -\n n1 follower 2\n n1 send n3 heartbeat_reply 2"), &[]);
     check(&format!("{told}\n n1 restart"), &[]);
-    // It may ignore who only asks for votes, and it is told nothing by its own term.
+    // A leader may ignore the term in election messages, and need not step down for its own term.
     for harmless in ["vote 2", "pre_vote_reply 2", "heartbeat_reply 1"] {
         let told = told.replace("heartbeat_reply 2", harmless);
         check(&format!("{told}\n n1 send n2 heartbeat 1"), &[]);

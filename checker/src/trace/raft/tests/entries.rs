@@ -1,4 +1,5 @@
-//! T4, T5, T6, T8, T9, T10, T11, T17, T19: logs, commits, and what is applied and answered.
+//! Tests the rules on logs, commits, applied entries and client responses: T4, T5, T6, T8, T9, T10,
+//! T11, T17 and T19.
 
 use super::{ELECTED, SERVED, check, check_five};
 
@@ -63,14 +64,15 @@ fn t4_a_snapshot_replaces_a_conflicting_log_as_a_whole() {
 fn t17_terms_never_fall_along_a_log() {
     check("n1 append 1.2 a\n n1 append 2.1 b", &["trace T17"]);
     check("n1 append 1.1 a\n n1 append 2.2 b", &[]);
-    // What was written over may become durable late.
+    // The fsync of an overwritten entry may complete late.
     check(
         "n1 append 1.1 a\n n1 append 2.1 b\n n1 truncate 2 2\n n1 append 2.2 c\n n1 fsync 2.1",
         &[],
     );
 }
 
-/// n3 led in term 0 and has three entries that nobody else took.
+/// Returns a scenario in which n3 installs a snapshot but keeps three unreplicated entries of
+/// term 0. The rows in `after` follow.
 fn deposed(after: &str) -> String {
     format!(
         "n3 append 1.0 x
@@ -101,7 +103,7 @@ fn t17_nothing_of_an_older_term_stays_behind_a_snapshot() {
     check(&agreeing, &[]);
 }
 
-/// n2 follows n1 and has an entry before it.
+/// Scenario in which follower n2 appends an entry before its leader n1 does.
 const INVENTED: &str = "
     n1 vote 1 n1
     n2 vote 1 n1
@@ -122,7 +124,7 @@ fn t19_what_is_applied_began_at_the_leader_of_its_term() {
     check(&in_order, &[]);
 }
 
-/// A command that is sent again, under the same number or under another one, is a command.
+/// A retried command is legitimate, with the same sequence number or a new one.
 #[test]
 fn t19_a_retry_is_asked_for() {
     for (again, effect) in [("a", "c1:1-"), ("b", "c1:2"), ("a", "")] {
@@ -141,7 +143,7 @@ fn t19_a_retry_is_asked_for() {
     }
 }
 
-/// The leader was killed, and its next life has the entry; or its trace lacks its tail.
+/// Covers a leader that restarts with the entry, and a leader whose trace is truncated.
 #[test]
 fn t19_nobody_is_accused_for_lines_that_are_missing() {
     let restarted = "
@@ -200,8 +202,7 @@ fn t5_nobody_removes_what_is_committed() {
     check(&another_entry, &[]);
 }
 
-/// An entry of term 1 is removed in term 2, and committed at last in term 3: when it was removed it
-/// was not committed.
+/// An entry of term 1 is truncated in term 2 and only committed in term 3, which is legal.
 #[test]
 fn t5_what_was_removed_before_it_was_committed_was_not_committed() {
     let story = "
@@ -232,8 +233,8 @@ fn t5_what_was_removed_before_it_was_committed_was_not_committed() {
 fn t6_an_index_is_committed_as_one_entry() {
     let two = format!("{SERVED} n3 append 1.1 noop\n n3 append 2.0 z\n n3 commit 2.0 leader 1");
     check(&two, &["trace T6", "trace T17"]);
-    // A follower that takes the leader's commit index for its own stale tail, and names the
-    // leader's term.
+    // A follower applies the leader's commit index to its own stale suffix, and reports the term of
+    // the leader's entry.
     let stale_tail = format!("n3 append 1.0 x\n n3 append 2.0 y\n {SERVED} n3 commit 2.1 leader 1");
     check(&stale_tail, &["trace T6"]);
     let past_the_end = format!("{SERVED} n3 append 1.1 noop\n n3 commit 2.1 leader 1");
@@ -285,7 +286,8 @@ fn t6_a_state_machine_that_a_snapshot_did_not_replace_shows_at_the_next_entry() 
 
 #[test]
 fn t8_a_leader_counts_entries_of_its_own_term_only() {
-    // Figure 8 of the paper: n1 leads again, in term 3, and counts an entry of term 1.
+    // Figure 8 of the Raft paper: n1 leads again in term 3 and commits an entry of term 1 by
+    // counting replicas.
     let figure_8 = "
         n1 vote 1 n1
         n2 vote 1 n1
@@ -324,8 +326,8 @@ fn t9_what_is_committed_is_durable_on_a_majority() {
     check_five(&SERVED.replace("n1 leader", "n3 vote 1 n1\n n1 leader"), &["trace T9"]);
 }
 
-/// The fsync ends after the leader counted, but its line has a smaller stamp: no message lies
-/// between the two.
+/// The fsync completes after the leader commits, but has a lower Lamport timestamp because no
+/// message orders the two events.
 #[test]
 fn t9_an_fsync_that_ended_later_by_the_clock_is_no_cause() {
     let texts = |fsync_ms: u64| {
@@ -462,9 +464,9 @@ fn t11_an_answer_is_about_the_entry_it_names() {
 fn t11_what_was_answered_failed_never_takes_effect() {
     let failed = SERVED.replace("n1 ack 2.1 a ok c1:1", "n1 ack 2.1 a failed c1:1 put");
     check(&failed, &["trace T11"]);
-    // A compare-and-swap that found another value failed, and is applied all the same.
+    // A compare-and-set that finds another value fails, although its entry is applied.
     check(&failed.replace("c1:1 put", "c1:1 cas"), &[]);
-    // The entry of another term at that index.
+    // The failure refers to an entry of another term at the same index.
     check(&failed.replace("ack 2.1", "ack 2.0"), &[]);
     let before = "n3 append 1.1 noop\n n3 append 2.1 a\n n3 ack 2.1 a failed c1:1 put";
     check(
@@ -473,6 +475,6 @@ fn t11_what_was_answered_failed_never_takes_effect() {
             .replace("n1 ack 2.1 a ok c1:1", ""),
         &["trace T11"],
     );
-    // A leader that steps down does not know.
+    // A leader that steps down may report an unknown outcome.
     check(&failed.replace("failed", "unknown"), &[]);
 }

@@ -1,4 +1,5 @@
-//! The reader of lines: the contract's golden file, later versions, and hostile text.
+//! Tests the trace line parser on the node's golden file, on fields of later versions and on
+//! malformed input.
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -17,7 +18,8 @@ fn read(line: &str) -> Result<Option<What>, &'static str> {
     Line::read(line.as_bytes())?.what(&mut Names::default(), 0)
 }
 
-/// The node's own test writes the same file: it holds writer and reader together.
+/// The node's own tests check its output against the same file, which keeps writer and parser in
+/// sync.
 #[test]
 fn reads_every_kind_of_the_nodes_golden_trace() {
     for line in GOLDEN.lines() {
@@ -92,8 +94,7 @@ fn reads_a_pair_of_numbers_strictly() {
     }
 }
 
-/// What the scanner takes, `serde_json` takes too, and reads alike; and the other way round for
-/// flat objects.
+/// The scanner and `serde_json` must accept the same mutated lines and return the same values.
 #[test]
 fn scans_what_a_general_parser_reads() {
     let mut chance = ChaCha8Rng::seed_from_u64(1);

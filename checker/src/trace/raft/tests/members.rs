@@ -1,4 +1,5 @@
-//! T13, T18: one change of the members at a time, by the configuration of the log or of a snapshot.
+//! Tests rules T13 and T18: membership changes happen one at a time, and a node uses the
+//! configuration in its log or snapshot.
 
 use super::{broken, check, check_five, names, texts};
 
@@ -9,7 +10,8 @@ const LEADER: &str = "
     n1 leader 1
     ";
 
-/// From n1 n2 n3 to n1 n4 n5 through a joint configuration, with one more row in the middle.
+/// Returns a scenario that changes the voters from n1, n2, n3 to n1, n4, n5 by joint consensus. The
+/// row `between` precedes the second configuration entry.
 fn change(between: &str) -> String {
     format!(
         "n1 config 0 n1,n2,n3 committed
@@ -102,7 +104,7 @@ fn t13_an_entry_stands_for_one_configuration() {
 
 #[test]
 fn t13_that_a_joint_configuration_is_committed_does_not_bring_it_back() {
-    // A follower learns of the commit when the next configuration stands in its log already.
+    // A follower learns of the commit after it has appended the next configuration.
     check_five(
         &format!(
             "{}
@@ -136,13 +138,14 @@ fn t13_a_change_that_was_removed_is_not_in_force_any_more() {
     check(&removed("n2 config 0 n1,n2,n3 truncated"), &[]);
     check(&removed("n2 append 1.2 config2\n n2 config 1 n2,n3 appended"), &[]);
     check(&removed("n2 restart"), &[]);
-    // Killed before a word of it left.
+    // The node is killed before it sends any message.
     check(&removed("").replace("n2 send n3 append_reply 2 yes", ""), &[]);
-    // What held before the first entry of this life's log is unknown.
+    // The configuration that preceded this incarnation's log is unknown.
     check(&removed("").replace("n2 vote 2 -", "n2 restart voters=n1,n2\n n2 vote 2 -"), &[]);
 }
 
-/// n1 and n2 removed n3 from the members, and n3 gets that as a snapshot.
+/// Returns a scenario in which n1 and n2 remove n3, which learns of that from a snapshot. The rows
+/// in `after` follow the installation.
 fn installed(after: &str) -> String {
     format!(
         "{LEADER}
@@ -170,7 +173,7 @@ fn t18_after_a_snapshot_its_members_are_in_force() {
     check(&installed("n3 config 1 n1,n3 committed"), &["trace T18"]);
     check(&installed("n3 restart voters=n1,n2"), &[]);
     check(&installed("").replace("n3 send n1 append_reply 1 yes", ""), &[]);
-    // A change that stands behind the snapshot is in force already.
+    // A configuration appended after the snapshot takes precedence.
     let later =
         "n3 config 1 n1,n2 committed\n n3 append 2.1 config2\n n3 config 2 n1,n2,n3 appended";
     check(&installed(later), &[]);

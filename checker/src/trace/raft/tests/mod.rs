@@ -1,5 +1,5 @@
-//! Every Raft rule both ways, on small traces made for it; what damaged files do; and thousands of
-//! runs of a model of Raft.
+//! Tests the Raft trace rules on small handwritten traces that satisfy or violate each rule, on
+//! damaged files, and on runs of a simulated cluster.
 
 mod bounds;
 mod damage;
@@ -23,14 +23,15 @@ use self::notation::{texts, texts_of};
 use crate::trace::raft::RaftRules;
 use crate::trace::{Conditions, Violation};
 
-/// n1 is elected by n1 and n2 in term 1.
+/// Scenario in which n1 and n2 elect n1 in term 1.
 const ELECTED: &str = "
     n1 vote 1 n1
     n2 vote 1 n1
     n1 leader 1
 ";
 
-/// And its first entry, a no-op, and a put are committed on n1 and n2, applied and answered.
+/// Scenario in which n1 is elected, a no-op and a put are committed and applied on n1 and n2, and
+/// the put is acknowledged.
 const SERVED: &str = "
     n1 vote 1 n1
     n2 vote 1 n1
@@ -50,12 +51,12 @@ const SERVED: &str = "
     n2 apply 2.1 a c1:1
 ";
 
-/// Nodes that have all ended.
+/// Returns the check conditions for a run in which all nodes have exited.
 fn settled() -> Conditions {
     Conditions { settled: true, ..Conditions::default() }
 }
 
-/// The rules after these traces.
+/// Feeds complete traces to a new checker and asserts that they parse.
 fn judged(texts: &BTreeMap<&str, String>) -> RaftRules {
     let mut rules = RaftRules::new(texts.keys().copied());
     for (node, text) in texts {
@@ -66,7 +67,6 @@ fn judged(texts: &BTreeMap<&str, String>) -> RaftRules {
     rules
 }
 
-/// What these traces break.
 fn broken(texts: &BTreeMap<&str, String>) -> Vec<Violation> {
     judged(texts).violations(&settled())
 }
@@ -75,14 +75,14 @@ fn names(violations: &[Violation]) -> Vec<&'static str> {
     violations.iter().map(|violation| violation.rule).collect()
 }
 
-/// The names of the rules that a story of three nodes breaks.
+/// Asserts that a three-node scenario violates exactly the `expected` rules.
 #[track_caller]
 fn check(story: &str, expected: &[&str]) {
     let violations = broken(&texts(story));
     assert_eq!(names(&violations), expected, "{violations:#?}");
 }
 
-/// The same for a story of five nodes.
+/// Asserts that a five-node scenario violates exactly the `expected` rules.
 #[track_caller]
 fn check_five(story: &str, expected: &[&str]) {
     let violations = broken(&texts_of(&notation::NODES, story));
@@ -96,7 +96,7 @@ fn an_election_and_a_put_keep_every_rule() {
     check(SERVED, &[]);
 }
 
-/// All nodes may be killed at any moment.
+/// Every prefix is a legal trace, because all nodes may be killed at any moment.
 #[test]
 fn every_prefix_of_a_good_story_keeps_every_rule() {
     let rows: Vec<&str> = SERVED.lines().collect();

@@ -1,9 +1,8 @@
-//! A small Raft: whole clusters in one thread with crashes, partitions, lost and late messages,
-//! snapshots, retried commands and joint changes of the members, whose nodes write traces. Correct,
-//! or with one planted bug.
+//! A single-threaded Raft cluster simulation that writes traces, optionally with one injected bug.
+//! It covers crashes, partitions, lost and delayed messages, snapshots, retried commands and joint
+//! consensus.
 //!
-//! It shares no line with the node of this repository, so that a mistake in one is no mistake in
-//! the other.
+//! It shares no code with this repository's Raft node, so that the two do not share mistakes.
 
 mod elections;
 mod replication;
@@ -17,7 +16,7 @@ use rand_chacha::ChaCha8Rng;
 use super::notation::NODES;
 use super::writer::{Begin, Item, Writer, next_state};
 
-/// What is wrong with the protocol.
+/// Protocol bug to inject into the simulation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Bug {
     None,
@@ -55,7 +54,7 @@ enum Role {
     Leader,
 }
 
-/// New voters, and the old ones while the change is joint.
+/// Cluster membership. `old` holds the previous voters during joint consensus.
 #[derive(Debug, Clone, PartialEq)]
 struct Config {
     voters: Vec<usize>,
@@ -101,7 +100,7 @@ struct Node {
     is_up: bool,
     term: u64,
     vote: Option<usize>,
-    /// What a disk that lies kept of the two.
+    /// Term and vote that survive a restart under the durability bugs.
     kept: (u64, Option<usize>),
     base: (u64, u64),
     log: Vec<Item>,
@@ -111,7 +110,7 @@ struct Node {
     applied: u64,
     state: u64,
     done: BTreeSet<(String, u64)>,
-    /// The configuration that a buggy node goes on with.
+    /// Truncated configuration that the node keeps using under `OldConfigAfterTruncation`.
     stuck: Option<Config>,
     role: Role,
     votes: BTreeSet<usize>,
@@ -128,7 +127,7 @@ pub(super) struct World {
     now_ns: u64,
     nodes: Vec<Node>,
     messages: Vec<Message>,
-    /// Which side of a partition each node is on.
+    /// Side of the network partition that each node is on.
     sides: Vec<u8>,
     sequence: u64,
     commands: Vec<String>,
@@ -179,7 +178,7 @@ impl Node {
         }
     }
 
-    /// The last configuration of the log, with its index.
+    /// Returns the latest configuration in the log or snapshot, with its index.
     fn config(&self) -> (u64, Config) {
         let entries = (self.base.0 + 1..).zip(&self.log);
         let last =
@@ -243,7 +242,7 @@ impl World {
         world
     }
 
-    /// Runs so many steps, and returns each node's trace.
+    /// Runs `n_steps` random steps, and returns each node's trace and the number of commits.
     pub(super) fn run(mut self, n_steps: usize) -> (BTreeMap<&'static str, String>, u64) {
         for _ in 0..n_steps {
             self.now_ns += self.chance.random_range(1_000..200_000);
@@ -255,7 +254,7 @@ impl World {
 
     fn step(&mut self) {
         let anyone = self.chance.random_range(0..self.nodes.len());
-        // Nodes that believe they lead are few, and most happens on them.
+        // Most actions need a leader, so choose among the nodes that consider themselves leaders.
         let leaders: Vec<usize> =
             (0..self.nodes.len()).filter(|place| self.nodes[*place].role == Role::Leader).collect();
         let leader = if leaders.is_empty() {
@@ -264,7 +263,7 @@ impl World {
             leaders[self.chance.random_range(0..leaders.len())]
         };
         if self.bug == Bug::SnapshotKeepsSuffix {
-            // Its harm needs a snapshot that is shorter than a stale tail.
+            // This bug only shows with a snapshot that ends before a stale log suffix does.
             self.take_snapshot(leader);
         }
         match self.chance.random_range(0..1_000) {
@@ -281,7 +280,7 @@ impl World {
             984..990 => {
                 self.sides = (0..self.nodes.len()).map(|_| self.chance.random_range(0..2)).collect()
             }
-            // Most of the budget belongs to the isolated leader (evidence-fuzzing §2.1).
+            // Give extra weight to isolating the leader (evidence-fuzzing §2.1).
             990..995 => {
                 self.sides.fill(0);
                 self.sides[leader] = 1;
@@ -290,7 +289,7 @@ impl World {
         }
     }
 
-    /// The writer of a node at this moment; each line has a stamp of its own.
+    /// Returns a node's trace writer, set to the current time and the next Lamport timestamp.
     fn write(&mut self, place: usize) -> &mut Writer {
         let writer = &mut self.nodes[place].writer;
         writer.stamp += 1;
@@ -345,7 +344,7 @@ impl World {
         if self.messages.is_empty() {
             return;
         }
-        // Mostly the oldest, sometimes any: links are ordered, but nodes are paused.
+        // Usually deliver the oldest message. Links are ordered, but pauses delay some messages.
         let late = self.chance.random_bool(0.2);
         let place = if late { self.chance.random_range(0..self.messages.len()) } else { 0 };
         let message = self.messages.remove(place);
@@ -396,7 +395,7 @@ impl World {
             (node.term, node.vote) = node.kept;
         }
         let lost = u64::from(self.bug == Bug::FsyncedIsLost);
-        // Of what was not synced the disk may have kept some all the same.
+        // Entries that were not fsynced may still survive the crash.
         let kept = self.chance.random_range(
             node.synced.saturating_sub(lost).max(node.base.0)..=node.last().0.max(node.base.0),
         );

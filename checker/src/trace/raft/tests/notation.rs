@@ -1,10 +1,10 @@
-//! Raft traces in a notation that fits on a line, written as the nodes write them and read by the
-//! reader.
+//! A compact notation for Raft test scenarios, which expands to the traces that nodes would write.
 //!
-//! Each row is `<node> <event>`, in an order in which it could have happened: the row's number is
-//! its Lamport stamp and its time in milliseconds. Every node starts, empty, before the first row;
-//! the voters are n1 n2 n3. An entry is `index.term`, with a word for its command. Roles take the
-//! end of the log from what the node wrote before, and states follow from what it applied.
+//! Each row is `<node> <event>`, in a possible order of execution. The row number is both its
+//! Lamport timestamp and its time in milliseconds. Every node starts empty before the first row,
+//! and the default voters are n1, n2 and n3. An entry is `index.term` plus one word for its
+//! command. The last log position of a role event and the state hashes are derived from earlier
+//! rows.
 //!
 //! ```text
 //! n1 vote 1 n2                 n1 commit 2.1 count 1         n1 ack 2.1 a ok [c1:7] [put]
@@ -19,30 +19,30 @@ use std::collections::BTreeMap;
 
 use super::writer::{Begin, Item, Writer, next_state};
 
-/// The nodes of every story.
+/// Node names available to scenarios.
 pub(super) const NODES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 
-/// How far apart two rows are.
+/// Time between two consecutive rows.
 pub(super) const ROW_NS: u64 = 1_000_000;
 
-/// A node of a story.
+/// State of one node while a scenario is expanded into traces.
 struct Actor {
     writer: Writer,
     hard: (u64, Option<String>),
     base: (u64, u64),
     log: Vec<Item>,
-    /// The state by index; of the base at its place.
+    /// State hash by log index, including that of the snapshot base.
     states: BTreeMap<u64, u64>,
     applied: u64,
     voters: Vec<String>,
 }
 
-/// The text of each node's trace.
+/// Expands a three-node scenario into the trace text of each node.
 pub(super) fn texts(story: &str) -> BTreeMap<&'static str, String> {
     texts_of(&NODES[..3], story)
 }
 
-/// The same for a cluster of these voters.
+/// Expands a scenario into the trace text of each of `nodes`, which are all voters.
 pub(super) fn texts_of(nodes: &[&'static str], story: &str) -> BTreeMap<&'static str, String> {
     let voters: Vec<String> = nodes.iter().map(|node| (*node).to_owned()).collect();
     let mut actors: BTreeMap<&str, Actor> =
@@ -230,7 +230,7 @@ impl Actor {
         );
     }
 
-    /// `from` is a state number in hex, so that a story can name another's state.
+    /// Installs a snapshot. With `keeping` in `rest`, the node wrongly keeps a conflicting log.
     fn install(&mut self, (index, term_at): (u64, u64), rest: &[&str]) {
         let state = state_of(&self.states, index, rest);
         self.writer.snapshot("snap_install", index, term_at, state);
@@ -249,7 +249,7 @@ impl Actor {
     }
 }
 
-/// A snapshot's state: the node's own, or that of the commands `of=a,b,c` from the first index on.
+/// Returns a snapshot's state hash: the node's own, or the result of the commands in `of=a,b,c`.
 fn state_of(states: &BTreeMap<u64, u64>, index: u64, rest: &[&str]) -> u64 {
     match option(rest, "of") {
         Some(commands) => (1..)

@@ -1,5 +1,5 @@
-//! Thousands of runs of the model: correct ones break nothing, and every planted bug is found by a
-//! rule that it should break.
+//! Runs the simulated Raft cluster with many seeds. Correct runs must violate no rule, and each
+//! injected bug must violate an expected rule.
 
 use crate::history::testing::rounds;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,8 @@ use super::{judged, settled};
 
 const N_STEPS: usize = 800;
 
-/// The rules that a run breaks, and how far it came.
+/// Simulates one run. Returns the violated rules, the number of commits and a dump of the
+/// violations.
 fn run(seed: u64, bug: Bug) -> (Vec<&'static str>, u64, String) {
     let (texts, n_commits) = World::new(seed, bug).run(N_STEPS);
     let rules = judged(&texts);
@@ -58,8 +59,8 @@ fn still_more_correct_runs_break_nothing() {
     correct_runs(700..1_050);
 }
 
-/// The same traces with the stamps of each life of each node moved by what `shift` says: what nodes
-/// look like that did not know, when they began, how far the stamps of others had come.
+/// Adds an offset from `shift` to the Lamport timestamps of each incarnation. This mimics nodes
+/// that start without knowing the logical time of their peers.
 fn restamped<'n>(
     texts: &BTreeMap<&'n str, String>,
     mut shift: impl FnMut() -> u64,
@@ -100,8 +101,8 @@ fn restamped<'n>(
     texts.iter().map(|(node, text)| (*node, text.lines().map(restamp).collect())).collect()
 }
 
-/// A message is taken after it was sent, whatever the stamps say; and no rule rests on more than
-/// that.
+/// A receive must be checked after its send regardless of Lamport timestamps, and no rule may
+/// assume a stronger order.
 #[test]
 fn correct_runs_break_nothing_whatever_the_stamps_of_each_life() {
     let mut rng = ChaCha8Rng::seed_from_u64(16);
@@ -118,7 +119,7 @@ fn correct_runs_break_nothing_whatever_the_stamps_of_each_life() {
     }
 }
 
-/// The rules after these files, read a few bytes at a time, each at its own pace.
+/// Feeds the traces to a new checker in randomly sized and interleaved chunks.
 fn side_by_side(texts: &BTreeMap<&str, String>, rng: &mut ChaCha8Rng) -> RaftRules {
     let mut rules = RaftRules::new(texts.keys().copied());
     let mut rest: BTreeMap<&str, &[u8]> =
@@ -137,7 +138,7 @@ fn side_by_side(texts: &BTreeMap<&str, String>, rng: &mut ChaCha8Rng) -> RaftRul
     rules
 }
 
-/// Runs until a rule of the expected ones is broken.
+/// Asserts that `bug` violates one of the `expected` rules within 400 seeds.
 #[track_caller]
 fn found(bug: Bug, expected: &[&str]) {
     const RUNS_MAX: u64 = 400;

@@ -1,9 +1,10 @@
-//! T12: what a read must have seen. T16: on whose word a leader may answer one.
+//! Tests rules T12 (a read sees all acknowledged writes) and T16 (a majority confirms the leader
+//! before it serves a read).
 
 use super::writer::ELECTION_MS;
 use super::{SERVED, broken, check, check_five, names, texts};
 
-/// Row 13 of the story answers index 2.
+/// Row of the base scenario in which the put at index 2 is acknowledged.
 const ANSWERED: u64 = 13;
 
 fn read(index: u64, applied: u64, basis: &str, begun: u64) -> String {
@@ -58,8 +59,8 @@ fn t12_a_lease_read_on_a_fresh_leader_sees_all() {
     check(&fresh(2), &[]);
 }
 
-/// A deposed leader that is cut off stamps low, so its read is seen before the answer that it
-/// misses.
+/// An isolated, deposed leader has a low Lamport clock, so its read is checked before the
+/// acknowledgement that it misses.
 #[test]
 fn t12_a_stale_read_with_a_low_stamp_is_found() {
     let mut texts = texts(&read(0, 0, "lease", ANSWERED + 1));
@@ -92,8 +93,8 @@ fn t12_of_many_answers_the_highest_before_the_read_counts() {
     check(&story(1, 23), &["trace T12"]);
 }
 
-/// After [`SERVED`]: n1 asks n2, and n2 answers, in rows 17 to 20; then n1 answers a read that
-/// began in that row.
+/// Extends [`SERVED`] with a request from n1 to n2 and its reply (rows 17 to 20). Then n1 serves a
+/// read that began in `start_row`.
 fn asked(words: [&str; 2], term: u64, basis: &str, begun: u64) -> String {
     let [question, answer] = words;
     format!(
@@ -122,7 +123,7 @@ fn t16_a_word_of_another_term_is_no_word_for_the_leader() {
     check(&asked(["heartbeat", "heartbeat_reply"], 2, "read-index", 16), &["trace T16"]);
 }
 
-/// Whatever a node says later of a higher term, what it said in this one was true when it said it.
+/// A confirmation was true when it was sent, even if the sender later moves to a higher term.
 #[test]
 fn t16_a_word_of_a_higher_term_takes_no_word_back() {
     let asked = asked(["heartbeat", "heartbeat_reply"], 1, "read-index", 17);
@@ -135,8 +136,7 @@ fn t16_a_word_of_a_higher_term_takes_no_word_back() {
     }
 }
 
-/// Nobody is told by a candidate that it leads, and by one of the next term not even that it once
-/// did.
+/// A vote or pre-vote request does not acknowledge its receiver as the leader.
 #[test]
 fn t16_a_candidate_gives_no_word() {
     for message in ["pre_vote", "vote"] {
@@ -144,7 +144,7 @@ fn t16_a_candidate_gives_no_word() {
     }
 }
 
-/// A candidate that is cut off asks in term after term, and the leader does not listen.
+/// An isolated candidate requests votes in ever higher terms, and the leader ignores it.
 #[test]
 fn t16_a_candidate_takes_no_word_back_however_often_it_asks() {
     let asked = asked(["heartbeat", "heartbeat_reply"], 1, "read-index", 17);
@@ -209,8 +209,8 @@ fn t16_a_lease_lasts_for_an_election_timeout() {
     check(&later(18 + ELECTION_MS), &["trace T16"]);
 }
 
-/// Who is to vote may not even have heard of it: until the change is done nobody is elected without
-/// the voters before it.
+/// The new voters may not know of the change yet. Until it completes, no leader can be elected
+/// without a majority of the old voters.
 #[test]
 fn t16_while_a_change_is_joint_the_voters_before_it_cover_a_read() {
     let read = |config: &str| {
@@ -234,7 +234,7 @@ fn t16_a_leader_that_offered_its_place_has_no_lease() {
     check(&story("heartbeat", "lease"), &[]);
 }
 
-/// The follower's lines are lost, so nobody knows what it said.
+/// The follower's last lines are lost, so the checker cannot know which replies it sent.
 #[test]
 fn t16_nothing_follows_from_the_silence_of_a_trace_that_is_cut() {
     let story = asked(["heartbeat", "heartbeat_reply"], 1, "read-index", 17);

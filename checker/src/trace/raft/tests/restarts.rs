@@ -1,4 +1,4 @@
-//! Crashes: what a disk must have kept, and what may vanish.
+//! Tests which log entries must survive a restart and which may be lost.
 
 use super::{SERVED, check};
 
@@ -7,7 +7,7 @@ fn t9_what_was_durable_is_found_again() {
     let kept = format!("{SERVED} n2 restart\n n2 follower 1");
     check(&kept, &[]);
     check(&kept.replace("restart", "restart upto=1"), &["trace T9"]);
-    // Killed before it said what it had found.
+    // The node is killed before it finishes reporting the recovered log.
     check(&format!("{SERVED} n2 restart upto=1"), &[]);
     let in_a_snapshot = format!("{SERVED} n2 snap 2.1\n n2 restart base=2.1\n n2 follower 1");
     check(&in_a_snapshot, &[]);

@@ -1,5 +1,5 @@
-//! Runs that are judged while their nodes write: what is told then stays true, and nothing is told
-//! that only a missing line makes so.
+//! Tests checking while the nodes still write their traces. The complete traces must confirm every
+//! early alarm, and lines not yet written must not cause one.
 
 use crate::history::testing::rounds;
 use std::collections::BTreeMap;
@@ -13,10 +13,10 @@ use crate::trace::raft::{Alarm, RaftRules};
 
 const N_STEPS: usize = 800;
 
-/// What leaves a node, so that others may rest on all that stands before it.
+/// Kinds of externally visible events. A node flushes all earlier lines before such an event.
 const LEAVING: [&str; 3] = [r#""kind":"send""#, r#""kind":"ack""#, r#""kind":"read""#];
 
-/// A node's trace, and how far the rounds have read it.
+/// A node's trace, revealed line by line as if the node were still writing it.
 struct Writing<'a> {
     node: &'a str,
     lines: Vec<(u64, &'a str)>,
@@ -33,9 +33,9 @@ impl<'a> Writing<'a> {
         Writing { node, lines, n_read: 0 }
     }
 
-    /// What a round reads that begins at this moment: all that was written by then, but for what a
-    /// pause holds between its stamp and its write; and a little that is written while the round
-    /// goes on.
+    /// Returns the new lines that a poll at `poll_ns` finds. A paused node may not have flushed the
+    /// lines after its last external event. Otherwise a few lines written during the poll are
+    /// included.
     fn read(&mut self, begun_ns: u64, chance: &mut ChaCha8Rng) -> String {
         let stamped = self.lines.partition_point(|(mono_ns, _)| *mono_ns <= begun_ns);
         let until = if chance.random_bool(0.3) {
@@ -55,7 +55,7 @@ impl<'a> Writing<'a> {
     }
 }
 
-/// Judges these traces in rounds. Returns the first alarm, and the rules at the end.
+/// Checks the traces in a series of polls. Returns the first alarm and the final checker.
 pub(super) fn in_rounds(texts: &BTreeMap<&str, String>, seed: u64) -> (Option<Alarm>, RaftRules) {
     let mut chance = ChaCha8Rng::seed_from_u64(seed);
     let mut nodes: Vec<Writing<'_>> =
@@ -79,8 +79,8 @@ pub(super) fn in_rounds(texts: &BTreeMap<&str, String>, seed: u64) -> (Option<Al
     (alarm, rules)
 }
 
-/// In run 44 a pause meets a node in the middle of what it says of its restart: what it does not
-/// say yet it has all the same.
+/// With seed 44, a node pauses while it reports its recovered log. The entries not yet reported
+/// must not count as lost.
 #[test]
 fn correct_runs_raise_no_alarm_however_their_traces_are_read() {
     for seed in 0..rounds(200) as u64 {
@@ -92,7 +92,8 @@ fn correct_runs_raise_no_alarm_however_their_traces_are_read() {
     }
 }
 
-/// 1 if some of these runs raises an alarm, else 0. Whatever is told is confirmed by the whole files.
+/// Returns 1 if any of 60 runs raises an alarm, else 0. Asserts that the complete traces confirm
+/// every reported rule.
 #[track_caller]
 fn n_alarms(bug: Bug) -> usize {
     let is_alarmed = |seed: &u64| {
@@ -128,8 +129,7 @@ fn bugs_that_show_in_what_is_written_are_told_while_nodes_write() {
     }
 }
 
-/// Half of the acknowledgements, or none: which lines are missing is known when no node writes any
-/// more.
+/// An acknowledgement only counts as missing once all nodes have stopped writing.
 #[test]
 fn a_commit_without_a_majority_is_left_to_the_end() {
     let story = "n1 vote 1 n1\n n2 vote 1 n1\n n1 leader 1\n n1 append 1.1 noop\n n1 fsync 1.1\n n1 commit 1.1 count 1";
@@ -146,7 +146,7 @@ fn an_alarm_names_the_rule_that_was_broken_first_and_the_moment_of_its_last_even
     assert_eq!(alarm.message, "n2 voted twice in term 1: for n1 and for n3");
 }
 
-/// The clocks say which events a round may judge.
+/// A poll relies on the clocks to decide which events it may check.
 #[test]
 fn nothing_is_told_while_clocks_disagree() {
     let story = format!("{SERVED} n2 vote 1 n3\n n1 vote 3 -");

@@ -1,5 +1,4 @@
-//! Writes the trace of one Raft node as the node would: fields, numbers of events, and what follows
-//! from what it wrote before.
+//! Writes trace lines in the format of a Raft node, including sequence numbers and digests.
 
 use serde_json::{Value, json};
 
@@ -8,15 +7,15 @@ use crate::trace::raft::log::extend;
 /// The election timeout of every node.
 pub(crate) const ELECTION_MS: u64 = 150;
 
-/// One entry as tests speak of it.
+/// A Raft log entry with a symbolic command.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Item {
     pub(crate) term: u64,
-    /// A word; `noop` and `config…` are no commands.
+    /// Command name. `noop` and names that start with `config` denote those entry types.
     pub(crate) command: String,
 }
 
-/// The text of one node's trace, and the state that it tells of.
+/// Builder for the trace text of one Raft node.
 #[derive(Debug, Clone)]
 pub(crate) struct Writer {
     pub(crate) node: String,
@@ -24,12 +23,12 @@ pub(crate) struct Writer {
     pub(crate) incarnation: u64,
     seq: u64,
     pub(crate) text: String,
-    /// The stamp and the time of the next line.
+    /// Lamport timestamp of the next line.
     pub(crate) stamp: u64,
     pub(crate) mono_ns: u64,
 }
 
-/// What a life begins with.
+/// Recovered state with which an incarnation starts.
 #[derive(Debug, Clone)]
 pub(crate) struct Begin<'a> {
     pub(crate) term: u64,
@@ -44,14 +43,14 @@ pub(crate) struct Begin<'a> {
     pub(crate) reads: &'a str,
 }
 
-/// The digest of a command.
+/// Returns the FNV-1a hash of a command.
 pub(crate) fn digest(command: &str) -> u64 {
     command.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
     })
 }
 
-/// The state after one command more.
+/// Returns the state hash after applying `command` at `index`.
 pub(crate) fn next_state(state: u64, index: u64, command: &str, effect: bool) -> u64 {
     extend(state, index, digest(command) ^ u64::from(effect))
 }
@@ -73,7 +72,7 @@ impl Writer {
         }
     }
 
-    /// A new life: its start, what it found, and that this is durable.
+    /// Starts an incarnation: writes `raft_start`, the replayed log entries and their fsync.
     pub(crate) fn begin(&mut self, begin: &Begin<'_>) {
         (self.incarnation, self.seq) = (self.incarnation + 1, 0);
         let last = begin.base.0 + begin.log.len() as u64;
@@ -132,7 +131,7 @@ impl Writer {
         self.line("commit", json!({"to": to, "term_at": term_at, "by": by, "term": term}));
     }
 
-    /// `command` as in the log; `asked` is client and sequence within session 1.
+    /// Writes an `apply` event. `request_id` is the client and sequence number within session 1.
     pub(crate) fn apply(
         &mut self,
         index: u64,
@@ -192,7 +191,7 @@ impl Writer {
         self.line("read", fields);
     }
 
-    /// A message; its frame's stamp is that of the line.
+    /// Writes a `send` event and returns the message id, which includes the Lamport timestamp.
     pub(crate) fn send(&mut self, to: &str, message: &str, term: u64, ok: Option<bool>) -> String {
         let id = format!("{}/{}/{}", self.member, self.incarnation, self.stamp);
         let mut fields = json!({"to": to, "id": id, "m": message, "term": term});

@@ -1,4 +1,4 @@
-//! Which write an open read saw.
+//! Chooses the write that an ambiguous read observed, as a decision of the order search.
 
 use super::readings::{Origin, Reading};
 use super::solver::End;
@@ -7,11 +7,12 @@ use crate::transactions::facts::INITIAL;
 use crate::transactions::open::versions::OpenRead;
 use crate::transactions::search::choices::{Way, other};
 
-/// Places between a read and a write of unknown outcome that is not near.
+/// Distance in the order beyond which an indeterminate write is too far from a read to be tried.
 const FAR: u64 = 4_000;
 
 impl Search<'_, '_, '_> {
-    /// The source that an open read has by now, and the way that says so.
+    /// Returns the source version currently assigned to an ambiguous read, and the literal
+    /// asserting it.
     pub(super) fn source(&self, read: u32) -> Option<(u32, Way)> {
         let is_right = |way: &&Way| self.solver.is_right(**way) == Some(true);
         let way = *self.tried.get(&read)?.iter().find(is_right)?;
@@ -21,7 +22,8 @@ impl Search<'_, '_, '_> {
         }
     }
 
-    /// Takes the nearest source that is possible.
+    /// Decides on the nearest source that is still possible, or reports a conflict if there is
+    /// none.
     pub(super) fn guess_source(&mut self, read: u32) -> Result<(), End> {
         let Reading { transaction: reader, source, .. } = self.readings[read as usize];
         let Origin::Open(open) = source else { return Err(End::Budget) };
@@ -75,7 +77,7 @@ impl Search<'_, '_, '_> {
         let ends = sources.iter().filter_map(|source| source.writer);
         let ends = ends.map(|writer| self.points.end(writer));
         let involved = ends.chain([self.points.begin(reader)]).collect();
-        // One that is too far now may still be open.
+        // A source that is too far away at this point may still be unassigned.
         let refuted = tried.iter().filter(|&&way| self.solver.is_right(way) == Some(false));
         let ways = refuted.copied().map(other).collect();
         self.solver.contradict(involved, ways)

@@ -1,4 +1,4 @@
-//! What each read saw, as a number that can be compared.
+//! Lists the register reads of the order search, each with a comparable id of the observed value.
 
 use super::super::versions::Versions;
 use crate::transactions::data::{Key, Step};
@@ -6,25 +6,25 @@ use crate::transactions::facts::{Facts, Version};
 
 const NONE: u32 = u32::MAX;
 
-/// A read of a register.
+/// A read of a register, with the observed value and its source.
 #[derive(Clone, Copy)]
 pub(super) struct Reading {
     pub(super) transaction: u32,
     pub(super) key: Key,
-    /// Stands for what it saw.
+    /// Id of the observed value; equal ids mean equal values.
     pub(super) seen: u32,
     pub(super) source: Origin,
 }
 
-/// Where the value of a read comes from.
+/// The version that a read observed, if it is known.
 #[derive(Clone, Copy)]
 pub(super) enum Origin {
     Version(u32),
-    /// One of the sources of this open read.
+    /// One of the candidate sources of the ambiguous read with this index.
     Open(u32),
 }
 
-/// What each version left in its key.
+/// Returns the id of the value that each version wrote.
 pub(super) fn left_by(facts: &Facts<'_>, versions: &Versions) -> Vec<u32> {
     let left = |version: &Version| {
         let steps = facts.all.steps(version.transaction).iter().rev();
@@ -37,7 +37,8 @@ pub(super) fn left_by(facts: &Facts<'_>, versions: &Versions) -> Vec<u32> {
     facts.versions.iter().map(left).collect()
 }
 
-/// The reads of keys for which `matters` holds, and where those of each transaction begin.
+/// Returns the register reads of the keys that satisfy `is_relevant`, and the index of each
+/// transaction's first read.
 pub(super) fn readings(
     facts: &Facts<'_>,
     versions: &Versions,
@@ -50,7 +51,7 @@ pub(super) fn readings(
     for transaction in 0..facts.len() as u32 {
         first.push(readings.len() as u32);
         for read in facts.reads_of(transaction) {
-            // A list shows the order of its writes.
+            // List reads already determine the order of their writes.
             if !matters(read.key) || facts.keys[read.key.0 as usize].is_list {
                 continue;
             }

@@ -1,27 +1,27 @@
-//! The writes or the reads of each key, as they stand in a complete order.
+//! Keeps the writes or the reads of each key sorted by their position in a total order.
 
 const NONE: u32 = u32::MAX;
 
-/// Things that have a place in an order, one row for each key.
+/// Items (reads or versions) in one row per key, sorted by position in the total order.
 pub(super) struct Rows {
     rows: Vec<Vec<u32>>,
-    /// The place of each thing by which its row is sorted.
+    /// The position of each item in the total order.
     places: Vec<u32>,
-    /// The row of each thing, if it stands in one, and its number there.
+    /// The row of each item, or `NONE`, and its index in that row.
     at: Vec<(u32, u32)>,
 }
 
-/// How a thing moved in its row.
+/// The effect of moving an item within its row.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Moved {
-    /// Its old and its new place, the smaller one first.
+    /// The item's old and new position, the smaller one first.
     pub(super) between: (u32, u32),
-    /// Whether it passed others.
+    /// Whether the item passed other items of its row.
     pub(super) has_passed: bool,
 }
 
 impl Rows {
-    /// `rows` name the things that matter, of all whose places are given.
+    /// Sorts the items of each row. `positions` covers all items, including those in no row.
     pub(super) fn of(mut rows: Vec<Vec<u32>>, places: Vec<u32>) -> Rows {
         let mut at = vec![(NONE, 0); places.len()];
         for (row, things) in (0_u32..).zip(&mut rows) {
@@ -33,7 +33,7 @@ impl Rows {
         Rows { rows, places, at }
     }
 
-    /// The row in which a thing stands, and its number there.
+    /// Returns the row of `item` and its index there, or `None` if it is in no row.
     pub(super) fn at(&self, thing: u32) -> Option<(u32, usize)> {
         let (row, number) = self.at[thing as usize];
         (row != NONE).then_some((row, number as usize))
@@ -47,12 +47,12 @@ impl Rows {
         self.places[thing as usize]
     }
 
-    /// How many things of a row stand before this place, or at it.
+    /// Returns the number of items in `row` at or before `position`.
     pub(super) fn n_until(&self, row: u32, place: u32) -> usize {
         self.row(row).partition_point(|&thing| self.place(thing) <= place)
     }
 
-    /// Moves a thing that stands in a row to another place.
+    /// Gives `item`, which must be in a row, a new position and keeps the row sorted.
     pub(super) fn move_to(&mut self, thing: u32, place: u32) -> Moved {
         let (row, from) = self.at[thing as usize];
         let old = std::mem::replace(&mut self.places[thing as usize], place);

@@ -1,25 +1,26 @@
-//! Choices, and a complete order that keeps what follows from them.
+//! Couples the clause-learning solver with an incremental topological order. Literals add edges,
+//! and cycles become conflicts.
 
 use crate::transactions::search::choices::{Choices, Lesson, Way};
 use crate::transactions::search::sequence::{Full, Sequence};
 
-/// What it costs to look at a point that moved, or at what was learned, in edges.
+/// Budget charged per moved vertex or visited clause, in edge visits.
 const COST: u64 = 8;
 
 /// Why a search ended without an order.
 pub(in crate::transactions::open) enum End {
     Budget,
-    /// No order, for these reasons.
+    /// No order exists, as the reasons with these ids prove.
     Impossible(Vec<u32>),
 }
 
 pub(in crate::transactions::open) struct Solver<'s> {
     pub(in crate::transactions::open) sequence: Sequence<'s>,
     choices: Choices,
-    /// The ways that added edges follow from, and where those of each edge begin.
+    /// The literals that imply each added edge, concatenated; `offsets` delimits them.
     ways: Vec<Way>,
     begins: Vec<u32>,
-    /// How many edges there were before each guess.
+    /// The number of added edges before each decision.
     n_edges: Vec<usize>,
 }
 
@@ -34,12 +35,12 @@ impl<'s> Solver<'s> {
         }
     }
 
-    /// A new choice, as its first way.
+    /// Creates a variable and returns its positive literal.
     pub(in crate::transactions::open) fn add(&mut self) -> Way {
         self.choices.add()
     }
 
-    /// Whether a way is right; `None` while that is open.
+    /// Returns the truth value of `literal`, or `None` if it is unassigned.
     pub(in crate::transactions::open) fn is_right(&self, way: Way) -> Option<bool> {
         self.choices.is_right(way)
     }
@@ -49,10 +50,11 @@ impl<'s> Solver<'s> {
         self.choices.guess(way);
     }
 
-    /// Keeps old guesses for good once there are twice as many as this. Returns whether it did.
+    /// Once there are `2 * n_revocable` decisions, makes all but the last `n_revocable` permanent.
+    /// Returns whether it did.
     ///
-    /// What is learned of one choice alone takes all guesses back that may be taken back. In a long
-    /// history with many such lessons, each would cost as much as all before it.
+    /// Learning a unit clause undoes every revocable decision. In a long history with many unit
+    /// clauses, each would otherwise cost as much as all the work before it.
     pub(in crate::transactions::open) fn settle(&mut self, n_open: usize) -> bool {
         let n_old = self.choices.n_guesses().saturating_sub(n_open);
         if n_old < n_open {
@@ -63,7 +65,7 @@ impl<'s> Solver<'s> {
         true
     }
 
-    /// The next way that was taken and not looked at.
+    /// Propagates and returns the next unprocessed literal on the trail, resolving any conflicts.
     pub(in crate::transactions::open) fn next(&mut self) -> Result<Option<Way>, End> {
         loop {
             let next = self.choices.next();
@@ -79,8 +81,8 @@ impl<'s> Solver<'s> {
         }
     }
 
-    /// Puts the first point before the second, since these ways are right. Returns the points that
-    /// got other places. Where that cannot be, something was learned instead.
+    /// Adds an edge that `literals` imply and returns the vertices that moved. If the edge would
+    /// close a cycle, learns from the conflict and returns `None`.
     pub(in crate::transactions::open) fn insert(
         &mut self,
         edge: (u32, u32),
@@ -88,7 +90,7 @@ impl<'s> Solver<'s> {
     ) -> Result<Option<Vec<u32>>, End> {
         match self.sequence.insert(edge, self.begins.len() as u32) {
             Ok(moved) => {
-                // Whatever moved is looked at.
+                // Charge for the caller's recheck of each moved vertex.
                 self.sequence.spend(COST * moved.len() as u64).map_err(|_| End::Budget)?;
                 self.begins.push(self.ways.len() as u32);
                 self.ways.extend(ways);
@@ -108,7 +110,7 @@ impl<'s> Solver<'s> {
         &self.ways[self.begins[edge as usize] as usize..end]
     }
 
-    /// These ways, which were taken, cannot all be right, as these points show.
+    /// Learns that `literals`, all currently true, conflict, as `vertices` show.
     pub(in crate::transactions::open) fn contradict(
         &mut self,
         points: Vec<u32>,
@@ -117,7 +119,7 @@ impl<'s> Solver<'s> {
         ways.sort_unstable();
         ways.dedup();
         if ways.iter().any(|&way| self.choices.is_right(way) != Some(true)) {
-            // Nothing follows from what is not chosen.
+            // A conflict is only valid if all its literals are true.
             return Err(End::Budget);
         }
         let lesson = self.choices.learn_of(points, &ways);
@@ -141,7 +143,7 @@ impl<'s> Solver<'s> {
         }
     }
 
-    /// The points on all circles that lead to these reasons.
+    /// Returns the vertices on all cycles from which these reasons were derived.
     pub(in crate::transactions::open) fn involved(&self, reasons: Vec<u32>) -> Vec<u32> {
         self.choices.involved(reasons)
     }

@@ -1,4 +1,4 @@
-//! Single histories that are easy to get wrong.
+//! Handwritten edge cases for histories with ambiguous reads.
 
 use super::history;
 use crate::transactions::{Levels, Options};
@@ -21,7 +21,7 @@ fn the_start_is_one_more_write_of_its_value() {
         r#"0 7-8 ok [["r","x",null]]"#,
     ];
     assert_eq!(holds(&lines, "strong-ser"), Some(true));
-    // Nobody took the 5 away.
+    // Without the write of null, the last read is stale.
     lines.remove(2);
     assert_eq!(holds(&lines, "strong-ser"), Some(false));
     assert_eq!(holds(&lines, "ser"), Some(true));
@@ -56,7 +56,7 @@ fn a_delete_starts_a_list_anew() {
     assert_eq!(holds(&undeleted, "strong-ser"), Some(false));
 }
 
-/// The number that an increment was asked with may come back as its step or as its result.
+/// The number in an increment's response may be either the echoed delta or the new value.
 #[test]
 fn the_number_of_an_increment_is_judged_both_ways() {
     let twice = |asked: &str, answers: [&str; 2]| {
@@ -147,7 +147,7 @@ fn a_key_that_shows_two_values_breaks_read_atomic_whoever_wrote_them() {
     assert_eq!((violation.anomaly, violation.transactions.len()), ("non-repeatable read (P2)", 1));
     assert!(violation.because[0].contains("got 1, then 2"), "{:?}", violation.because);
     assert!(violation.history.contains(r#"["r","x",1],["r","x",2]"#), "{}", violation.history);
-    // What it changed itself, or may have changed, is another thing.
+    // The reads may differ if the transaction itself changed, or may have changed, the key.
     for (between, expected) in [(r#"["w","x",2]"#, Some(true)), (r#"["frob","x",2]"#, None)] {
         let changed = judged(&format!(r#"1 0-20 ok [["r","x",1],{between},["r","x",2]]"#));
         assert_eq!(changed.holds("ra".parse().expect("a level")), expected, "{between}");

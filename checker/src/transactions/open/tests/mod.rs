@@ -1,5 +1,5 @@
-//! Values that return, deletes, increments and unknown steps: known cases, and small random histories
-//! against the definition.
+//! Tests transactions with repeated values, deletes, increments and unknown micro-operations, on
+//! known cases and against brute force on small random histories.
 
 mod cases;
 mod random;
@@ -9,8 +9,8 @@ use crate::formats::{self, ReadOptions};
 use crate::transactions::data::Transactions;
 use crate::transactions::from_history::of_history;
 
-/// The transactions of lines such as `0 10-20 ok [["w","x",1]] [["w","x",1]]`: process, begin, end,
-/// outcome, what was asked, what was answered.
+/// Parses lines such as `0 10-20 ok [["w","x",1]] [["w","x",1]]`: process, invocation and
+/// completion times, outcome, request and optional response.
 fn history(lines: &[String]) -> Transactions {
     let mut events: Vec<(u64, String)> = Vec::new();
     for line in lines {

@@ -1,4 +1,4 @@
-//! Small random histories with few values against the definition.
+//! Compares the checker with brute force on small random histories whose values repeat.
 
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -15,7 +15,7 @@ use crate::transactions::level::Isolation;
 use crate::transactions::tests::definition::holds as usual_definition;
 use crate::transactions::{Level, Levels, Options, replay};
 
-/// What a key is.
+/// Data type of the keys in a generated history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Object {
     Register,
@@ -23,17 +23,17 @@ pub(super) enum Object {
     Counter,
 }
 
-/// A store that reads and writes at random moments, and sometimes an old version.
+/// A simulated store that runs random transactions and sometimes serves stale versions.
 struct Store {
     chance: ChaCha8Rng,
     object: Object,
-    /// What each key held, as JSON text, the newest last.
+    /// Versions of each key as JSON text, oldest first.
     versions: Vec<Vec<String>>,
     next: u32,
 }
 
 impl Store {
-    /// A step that changes a key that holds this, and what the key holds then.
+    /// Returns a random micro-operation that modifies `key`, and the value that results from it.
     fn change(&mut self, key: &str, held: &str) -> (String, String) {
         let delete = (format!(r#"["delete","{key}"]"#), "null".to_owned());
         match self.object {
@@ -44,7 +44,7 @@ impl Store {
             }
             Object::List => {
                 self.next += 1;
-                // Some elements come twice.
+                // Occasionally append a duplicate element.
                 let value = if self.chance.random_bool(0.1) { 1 } else { self.next };
                 let list = match held.strip_suffix(']') {
                     Some(list) => format!("{list},{value}]"),
@@ -74,7 +74,7 @@ impl Store {
             let number = self.chance.random_range(0..self.versions.len());
             let key = ["x", "y"][number];
             if self.chance.random_bool(0.5) {
-                // Each read may be of another moment.
+                // Each read may see a different point in time.
                 let old = self.versions[number].choose(&mut self.chance).expect("a version");
                 let seen = if self.chance.random_bool(staleness) { old } else { &held[number] };
                 asked.push(format!(r#"["r","{key}",null]"#));
@@ -109,26 +109,26 @@ pub(super) fn random(seed: u64, object: Object) -> Vec<String> {
     let mut lines = Vec::new();
     for number in 0..n {
         let process = store.chance.random_range(0..3_usize);
-        // No two moments are the same.
+        // Keep all timestamps distinct.
         let begin = 10 * (free_at[process] + store.chance.random_range(1..4)) + 2 * number;
         let end = begin + 10 * store.chance.random_range(0..5) + 1;
         free_at[process] = end / 10 + 1;
         let line = store.transaction(names[process], begin, end);
-        // A client whose outcome is unknown goes on under a new name.
+        // After an indeterminate outcome, the client continues with a new process id.
         names[process] += 3 * usize::from(line.contains(" info "));
         lines.push(line);
     }
     lines
 }
 
-/// How many histories each test tries.
+/// Returns the number of histories per test, which `SQUALL_TRANSACTION_TRIES` overrides.
 fn tries() -> u64 {
     let asked = std::env::var("SQUALL_TRANSACTION_TRIES").ok().and_then(|text| text.parse().ok());
     let usual = if std::env::var_os("SQUALL_LONG").is_some() { 20_000 } else { 150 };
     asked.unwrap_or(usual)
 }
 
-/// Whatever is said of a level can be replayed.
+/// Asserts that every proof replays and that every violation has an explanation.
 fn assert_proved(all: &Transactions, options: &Options<'_>, lines: &[String]) {
     let levels = Levels::of(all, options).expect("levels");
     for proof in levels.proofs() {
@@ -140,7 +140,8 @@ fn assert_proved(all: &Transactions, options: &Options<'_>, lines: &[String]) {
     }
 }
 
-/// Returns how many levels were left open.
+/// Asserts that the checker agrees with brute force. Returns the number of results that only the
+/// checker left undecided.
 fn compare(object: Object) -> usize {
     let mut n_open = 0;
     for seed in 0..tries() {

@@ -1,4 +1,4 @@
-//! A caller that wants no more answers gets none that is wrong.
+//! Tests that cancelling a check with ambiguous reads never yields a wrong result.
 
 use super::history;
 use super::random::{Object, random};

@@ -1,11 +1,11 @@
-//! The comparison as comma-separated values: a row for each setting and storm.
+//! Renders a comparison as CSV, with one row per setting and fault profile.
 
 use std::fmt::Write;
 
 use super::Report;
 use crate::campaign::compare::{Cell, Measured};
 
-/// A column: its name and the value of a cell.
+/// A CSV column: its name and the function that formats a cell's value.
 type Column = (&'static str, fn(&Cell) -> String);
 
 fn real(value: Option<f64>) -> String {
@@ -79,7 +79,7 @@ fn truth(value: Option<bool>) -> String {
     value.map_or_else(String::new, |value| value.to_string())
 }
 
-/// N, R and W of a quorum store, from `N=3 R=2 W=1` or `quorum --r 2`.
+/// Extracts N, R or W from a setting name such as `N=3 R=2 W=1` or `quorum --r 2`; empty if absent.
 fn number(cell: &Cell, name: char) -> String {
     let lower = name.to_ascii_lowercase();
     let words: Vec<&str> = cell.setting.split([' ', '=']).collect();
@@ -89,7 +89,7 @@ fn number(cell: &Cell, name: char) -> String {
     value.filter(|value| value.parse::<u32>().is_ok()).unwrap_or_default().to_owned()
 }
 
-/// All figures; then those that part from theory, and N, R and W.
+/// Renders the CSV: all metrics, then the names of those that deviate from theory, then N, R and W.
 pub(crate) fn csv(report: &Report<'_>) -> String {
     let names: Vec<&str> =
         COLUMNS.iter().map(|(name, _)| *name).chain(["parts", "n", "r", "w"]).collect();
@@ -105,7 +105,7 @@ pub(crate) fn csv(report: &Report<'_>) -> String {
     text
 }
 
-/// As RFC 4180 wants it.
+/// Quotes a field as RFC 4180 requires.
 fn quoted(text: &str) -> String {
     if text.contains([',', '"', '\n']) {
         format!("\"{}\"", text.replace('"', "\"\""))

@@ -1,5 +1,5 @@
-//! The heat map of quorum settings: how many runs broke their promise for each R and W, with the
-//! latencies in the same cell, and a line around what theory calls linearizable.
+//! Draws a heat map of the violation rate for each R and W, labelled with latencies. A border marks
+//! the settings that are linearizable in theory.
 
 use maud::{Markup, html};
 
@@ -11,10 +11,10 @@ const WIDTH: f64 = 170.0;
 const HEIGHT: f64 = 84.0;
 const LEFT: f64 = 70.0;
 const TOP: f64 = 44.0;
-/// Darkest shade, so that text on it can be read.
+/// Maximum opacity of a tile, low enough for its text to stay readable.
 const SHADE_MAX: f64 = 0.45;
 
-/// One map for the settings with write-back and one for those without, as far as there are any.
+/// Draws one titled heat map for each combination of N and write-back in `cells`.
 pub(super) fn maps(cells: &[Cell]) -> Vec<(String, Drawing)> {
     let mut kinds: Vec<(u32, bool)> = cells.iter().filter_map(kind).collect();
     kinds.sort_unstable();
@@ -32,7 +32,7 @@ pub(super) fn maps(cells: &[Cell]) -> Vec<(String, Drawing)> {
     kinds.iter().map(of).collect()
 }
 
-/// The replicas and whether reads write back; none for other stores.
+/// Returns the cell's N and whether reads write back; `None` if it is not a quorum store.
 fn kind(cell: &Cell) -> Option<(u32, bool)> {
     Some((cell.theory.waits.replicas, cell.theory.write_back?))
 }
@@ -73,7 +73,7 @@ fn differ(one: Option<bool>, other: Option<bool>) -> bool {
     one.zip(other).is_some_and(|(one, other)| one != other)
 }
 
-/// One R and W under all storms.
+/// Draws the tile of one R and W, combining all fault profiles.
 fn field(cells: &[&Cell], x: f64, y: f64) -> Markup {
     let (broken, all) = cells.iter().fold((0, 0), |(broken, all), cell| {
         let (more_broken, more) = cell.violations();

@@ -1,6 +1,6 @@
-//! A comparison for people: a sentence that says what to use, then tables that fit a terminal.
+//! Renders a comparison for the terminal: a recommendation followed by tables.
 //!
-//! [`csv`] and [`page`] say the same for other programs and for a browser.
+//! [`csv`](mod@csv) and [`page`](mod@page) render the same data as CSV and HTML.
 
 mod csv;
 mod heat;
@@ -24,28 +24,28 @@ use crate::report::debug_build;
 use crate::report::table::Table;
 use crate::report::words::{COLUMNS, fixed_percent, plural, shown, wrapped};
 
-/// What is said of a comparison, in whatever form.
+/// The input for all output formats of a comparison.
 pub(crate) struct Report<'a> {
     pub(crate) played: &'a Played,
     pub(crate) choice: &'a Choice,
-    /// For each cell its figures beside their predictions.
+    /// For each cell, its measured metrics and their predictions.
     pub(crate) beside: &'a [Vec<Beside>],
     pub(crate) moved: Option<Moved>,
-    /// How it was measured: `seed 7, 5 runs of 5 s each`.
+    /// Summary of the method, such as `seed 7, 5 runs of 5 s each`.
     pub(crate) how: &'a str,
-    /// The folder of the page.
+    /// The directory that the HTML report is written to.
     pub(crate) out: &'a Path,
 }
 
 impl Report<'_> {
-    /// The warning to show if a debug build made any of the runs.
+    /// Returns a warning if any run used a debug build.
     fn debug_warning(&self) -> Option<&'static str> {
         let mut runs = self.played.cells.iter().flat_map(|cell| &cell.runs);
         runs.any(|run| run.debug_build).then_some(debug_build::WARNING)
     }
 }
 
-/// All figures, for other programs.
+/// Renders all measurements as the contents of `compare.json`.
 pub(crate) fn json(report: &Report<'_>) -> String {
     let cells: Vec<Value> = report
         .played
@@ -71,7 +71,7 @@ pub(crate) fn json(report: &Report<'_>) -> String {
     format!("{value:#}\n")
 }
 
-/// The recommendation, the tables, and what parts from theory.
+/// Renders the recommendation, the tables and the deviations from theory for a terminal.
 pub(crate) fn text(report: &Report<'_>) -> String {
     let cells = &report.played.cells;
     let mut text = wrapped(&sentence(report.choice), "", "") + "\n";
@@ -116,7 +116,7 @@ pub(crate) fn text(report: &Report<'_>) -> String {
     text
 }
 
-/// The first sentence.
+/// Returns the recommendation as a sentence without a full stop.
 pub(crate) fn sentence(choice: &Choice) -> String {
     match &choice.setting {
         Some(setting) => format!("Use {}: {}", shown(setting), shown(&choice.why)),
@@ -128,7 +128,7 @@ pub(crate) fn sentence(choice: &Choice) -> String {
     }
 }
 
-/// A column: its heading and what stands below it.
+/// A table column: its heading and the function that formats a cell's value.
 type Column = (&'static str, fn(&Cell) -> String);
 
 const MAIN: [Column; 8] = [
@@ -205,7 +205,7 @@ fn ms(span: Option<Span>) -> String {
     number(span.map(|span| span.median))
 }
 
-/// A table with a row for each cell. Where it is too wide, settings stand on lines of their own.
+/// Appends a table with one row per cell. If it is too wide, settings become subheadings.
 fn add(
     text: &mut String,
     cells: &[Cell],
@@ -271,7 +271,7 @@ fn add_scaling(text: &mut String, scaling: &Scaling) {
     text.push_str(&wrapped(&law(scaling), "", "  "));
 }
 
-/// What the fitted laws say.
+/// Describes the Universal Scalability Law fit, or why there is none.
 fn law(scaling: &Scaling) -> String {
     let Some(fits) = &scaling.fits else {
         return format!(
@@ -293,7 +293,7 @@ fn whole(value: Option<f64>) -> String {
     value.map_or_else(|| "-".into(), |value| format!("{value:.0}"))
 }
 
-/// What parts from theory, what left no verdict, and what a change of the members costs.
+/// Appends notes on deviations from theory, inconclusive runs and key movement in the hash ring.
 fn add_marks(text: &mut String, report: &Report<'_>) {
     let mut notes = Vec::new();
     for (cell, beside) in report.played.cells.iter().zip(report.beside) {
@@ -321,7 +321,7 @@ fn add_marks(text: &mut String, report: &Report<'_>) {
     }
 }
 
-/// How reports describe a figure or a share of operations. `compare.json` keeps the name.
+/// Maps a metric or category name from `compare.json` to its wording in reports.
 fn describe(name: &str) -> &str {
     match name {
         "runs that broke a promise" => "runs with a violation",
@@ -337,7 +337,7 @@ fn describe(name: &str) -> &str {
     }
 }
 
-/// `stale reads (quorum bound): 12.0 %, theory says at most 3.0 %`.
+/// Describes how a measured metric differs from its prediction.
 fn said(figure: &Beside) -> String {
     let relation = match figure.relation {
         Relation::AtMost => "at most",
@@ -350,7 +350,7 @@ fn said(figure: &Beside) -> String {
     )
 }
 
-/// The measured and the predicted figure; times are in milliseconds, all else are shares.
+/// Formats the measured and the predicted value, as milliseconds or as percentages.
 fn values(figure: &Beside) -> (String, String) {
     let value = |value: f64| match figure.what.ends_with("ms") {
         true => number(Some(value)),

@@ -1,4 +1,4 @@
-//! `compare.html`: the recommendation, the tables and the pictures in one file that fetches nothing.
+//! Renders `compare.html`, a self-contained page with the recommendation, tables and charts.
 
 use std::path::Path;
 
@@ -15,7 +15,7 @@ use crate::report::words::{plural, shown};
 use crate::results::RunFolder;
 use crate::statistics::rate_at_most;
 
-/// How other stores name N, R and W; docs/compare.md has the same table.
+/// The equivalents of N, R and W in other stores. docs/compare.md has the same table.
 const ELSEWHERE: [[&str; 4]; 3] = [
     [
         "Cassandra, ScyllaDB",
@@ -38,10 +38,10 @@ const ELSEWHERE: [[&str; 4]; 3] = [
     ],
 ];
 
-/// Curves that are drawn: those of the settings with the most stale reads.
+/// Maximum number of staleness curves. The settings with the most stale reads are drawn.
 const CURVES_MAX: usize = 6;
 
-/// The whole page.
+/// Renders the complete HTML page.
 pub(crate) fn page(report: &Report<'_>) -> String {
     let all = &report.played.cells;
     let sections = [
@@ -147,7 +147,7 @@ fn measured(report: &Report<'_>) -> Markup {
     }
 }
 
-/// What happened in the run that was kept, as its own page says it; else what the judge said of one.
+/// Returns the summary from the example run's own report, falling back to `witness`.
 fn happened(cell: &Cell, proof: &str) -> String {
     let run = cell.example.as_ref().map(RunFolder::at);
     let card = run.and_then(|run| Card::in_folder(&run));
@@ -166,7 +166,7 @@ fn quorums(all: &[Cell]) -> Markup {
     }
 }
 
-/// What these settings are called in other stores, and where theory is another.
+/// Renders the table of equivalent settings in other stores, with the limits of the comparison.
 fn elsewhere() -> Markup {
     let rows = ELSEWHERE.iter().map(|row| (cells(row.map(str::to_owned)), false));
     html! {
@@ -251,7 +251,7 @@ fn availability(all: &[Cell]) -> Markup {
     }
 }
 
-/// Availability by phase, and by the side of a fault.
+/// Renders the table of availability by phase and by side of a fault.
 fn sides(all: &[Cell]) -> Markup {
     let mut kinds: Vec<&str> = Vec::new();
     for share in all.iter().flat_map(|cell| &cell.runs).flat_map(|run| &run.shares) {
@@ -328,7 +328,7 @@ fn tradeoffs(all: &[Cell]) -> Markup {
         let theory = &cell.theory;
         let (partition, otherwise) = theory.pacelc().unwrap_or(("unknown", "unknown"));
         let waits = theory.waits;
-        // Replicas that are up 99 % of the time.
+        // Assumes that each replica is up 99 % of the time.
         let of = |needed| percent(Some(some_of(needed, waits.replicas, 0.99)), 3);
         let texts = [
             shown(&cell.setting),

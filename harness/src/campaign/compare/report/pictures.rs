@@ -1,4 +1,4 @@
-//! Three pictures of a comparison: latency against staleness, staleness against time, and
+//! Draws the SVG charts of a comparison: latency versus staleness, staleness over time, and
 //! availability over time.
 
 use maud::{Markup, html};
@@ -12,19 +12,19 @@ use crate::report::words::{shortened, shown};
 const LEFT: f64 = 70.0;
 const TOP: f64 = 20.0;
 
-/// A value on a logarithmic axis of so many pixels.
+/// Maps `value` to a pixel offset on a logarithmic axis that is `length` pixels long.
 fn log(value: f64, (least, most): (f64, f64), length: f64) -> f64 {
     let share = (value / least).ln() / (most / least).ln();
     share.clamp(0.0, 1.0) * length
 }
 
-/// Powers of ten within a range.
+/// Returns the powers of ten within a range.
 fn decades((least, most): (f64, f64)) -> impl Iterator<Item = f64> {
     (-6..7).map(|power| 10_f64.powi(power)).filter(move |it| (least..=most).contains(it))
 }
 
-/// A point for each setting under one storm: the slowest of a hundred reads against the share of stale
-/// ones. Filled: no run refuted it.
+/// Plots each setting's p99 read latency against its share of stale reads, with the Pareto front.
+/// Settings without a violation are filled.
 pub(super) fn pareto(cells: &[&Cell]) -> Option<Drawing> {
     const SIZE: (f64, f64) = (470.0, 260.0);
     const STALE: (f64, f64) = (1e-4, 1.0);
@@ -32,13 +32,13 @@ pub(super) fn pareto(cells: &[&Cell]) -> Option<Drawing> {
     points.light_sort_by(|one, other| one.1.total_cmp(&other.1));
     let (fastest, slowest) = (points.first()?.1, points.last()?.1);
     let times = (fastest * 0.7, slowest * 1.5);
-    // What was never stale stands on a shelf below the axis.
+    // Zero is not on a log scale, so settings without stale reads go in a row below the axis.
     let y = |stale: f64| match stale > 0.0 {
         true => TOP + SIZE.1 - log(stale, STALE, SIZE.1),
         false => TOP + SIZE.1 + 26.0,
     };
     let x = |ms: f64| LEFT + log(ms, times, SIZE.0);
-    // The front: nothing is both faster and less stale.
+    // The Pareto front: points for which no other is both faster and less stale.
     let mut least = f64::INFINITY;
     let mut front = Vec::new();
     for (_, ms, stale) in &points {
@@ -74,10 +74,10 @@ pub(super) fn pareto(cells: &[&Cell]) -> Option<Drawing> {
     Some(Drawing { width: LEFT + SIZE.0 + 100.0, height, name, marks })
 }
 
-/// Room below the axis for the names of settings that were never stale.
+/// Height reserved below the axis for the labels of settings without stale reads.
 const NAMES_PX: f64 = 130.0;
 
-/// The names without the words that all of them have: `N=3 R=2 W=2` as `R=2 W=2`.
+/// Removes the words that all names share, turning `N=3 R=2 W=2` into `R=2 W=2`.
 fn shorter(names: &[String]) -> Vec<String> {
     let is_common = |word: &str| names.iter().all(|name| name.split(' ').any(|it| it == word));
     let short = |name: &String| {
@@ -87,14 +87,14 @@ fn shorter(names: &[String]) -> Vec<String> {
     names.iter().map(short).collect()
 }
 
-/// The name of a point, where it stands, and a line to the point if that is not beside it.
+/// A positioned label, with a leader line if it is not next to its point.
 struct Label {
     name: String,
     at: (f64, f64),
     tie: Option<[f64; 4]>,
 }
 
-/// Places for the names of all points, each as near as can be without covering another name, a point or
+/// Places each label as near to its point as possible without covering another label, a point or
 /// the axis.
 fn labels(names: &[String], points: &[(f64, f64)], right: f64, axis: f64) -> Vec<Label> {
     const LINE: f64 = 13.0;
@@ -104,7 +104,7 @@ fn labels(names: &[String], points: &[(f64, f64)], right: f64, axis: f64) -> Vec
     let mut labels = Vec::new();
     for (name, &(x, y)) in names.iter().zip(points) {
         let width = name.chars().count() as f64 * SMALL_PX + 6.0;
-        // Beside the point, then further and further below and above it.
+        // Try next to the point first, then rows increasingly far below and above it.
         let rows = (0..9).flat_map(|row| [f64::from(row), -f64::from(row)]);
         let beside = [9.0, -9.0 - width, 24.0];
         let mut places = rows.flat_map(|row| beside.map(|left| (x + left, y + 4.0 + row * LINE)));
@@ -114,7 +114,7 @@ fn labels(names: &[String], points: &[(f64, f64)], right: f64, axis: f64) -> Vec
             let is_clear = |it: &[f64; 4]| x1 < it[0] || it[2] < x0 || y1 < it[1] || it[3] < y0;
             x0 > LEFT && x1 < right && y0 > 0.0 && placed.iter().all(is_clear)
         };
-        // A name without room is left out; the table has it.
+        // Omit a label that does not fit; the table still lists the setting.
         let Some(at) = places.find(is_free) else { continue };
         placed.push(frame(at));
         let end = if at.0 < x { at.0 + width } else { at.0 };
@@ -130,7 +130,7 @@ fn point(cell: &Cell) -> Option<(&Cell, f64, f64)> {
     Some((cell, read.max(1e-3), cell.stale()?))
 }
 
-/// Four places on an axis.
+/// Returns four tick values, evenly spaced on a logarithmic axis.
 fn ticks((least, most): (f64, f64)) -> [f64; 4] {
     [0.05, 0.35, 0.65, 0.95].map(|share| least * (most / least).powf(share))
 }
@@ -139,8 +139,8 @@ fn label(cell: &Cell) -> String {
     shortened(&shown(&format!("{}, {}", cell.setting, cell.faults)), 44)
 }
 
-/// The share of stale reads by the time since the last write: measured with its interval, and
-/// predicted.
+/// Plots the share of stale reads against the time since the last write: the measurement, its
+/// confidence band and the prediction.
 pub(super) fn visibility(cell: &Cell, points: &[AfterWrite]) -> Drawing {
     const SIZE: (f64, f64) = (330.0, 150.0);
     const TIMES: (f64, f64) = (0.05, 2_000.0);
@@ -174,7 +174,7 @@ pub(super) fn visibility(cell: &Cell, points: &[AfterWrite]) -> Drawing {
     Drawing { width: LEFT + SIZE.0 + 30.0, height: TOP + SIZE.1 + 30.0, name, marks }
 }
 
-/// A row for each cell: the share of reads and writes that were served, while faults came and went.
+/// Plots the share of successful reads and writes over the fault phase, one row per cell.
 pub(super) fn availability(cells: &[Cell]) -> Option<Drawing> {
     const WIDTH: f64 = 700.0;
     const ROW: f64 = 46.0;

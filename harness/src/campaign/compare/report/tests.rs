@@ -1,10 +1,10 @@
-//! What is said of a few cells that are made by hand.
+//! Tests of the comparison report's text, CSV and HTML output, using hand-built cells.
 
 use super::*;
 use crate::campaign::compare::samples::{cell, run};
 use crate::campaign::compare::{Guarantee, beside, moved_keys};
 
-/// Whatever `say` makes of these cells.
+/// Builds a report from `cells` and renders it with `format`.
 fn said(cells: Vec<Cell>, say: impl Fn(&Report<'_>) -> String) -> String {
     let played = Played { cells, ..Played::default() };
     let choice = Choice::of(&played.cells, Guarantee::Linearizable);

@@ -1,5 +1,5 @@
-//! How long an operation takes if it waits for the first Q of N answers: the Q-th smallest of N round
-//! trips, drawn from the delays that were measured.
+//! Predicts quorum latency by Monte Carlo simulation: waiting for Q of N replies takes the Q-th
+//! smallest of N round trips, sampled from the measured delays.
 
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
@@ -8,9 +8,9 @@ use super::Waits;
 
 const TRIES: usize = 2_001;
 
-/// The medians of a read and of a write, in milliseconds. `None` without the delays they are made
-/// of. `write_backs` is the share of reads that make their value durable first. A client is as far
-/// from its coordinator as nodes are from each other.
+/// Predicts the median read and write latency; each is `None` if its delays were not measured.
+/// `write_backs` is the share of reads that need a write-back. Clients are assumed to have the same
+/// message delays as nodes.
 pub(crate) fn typical_ms(
     waits: Waits,
     (writes_ms, messages_ms): (&[f64], &[f64]),
@@ -22,7 +22,7 @@ pub(crate) fn typical_ms(
     }
     let (mut reads, mut writes) = (Vec::new(), Vec::new());
     for number in 0..TRIES {
-        // To the coordinator and back.
+        // The round trip between the client and the coordinator.
         let client = draw(messages_ms, chance) + draw(messages_ms, chance);
         let mut round =
             |there: &[f64], answers| round(waits, (there, messages_ms), answers, chance);
@@ -43,14 +43,14 @@ fn draw(delays: &[f64], chance: &mut ChaCha8Rng) -> f64 {
     delays[chance.random_range(0..delays.len())]
 }
 
-/// Until so many of the replicas have answered.
+/// Samples the time until `n_replies` replicas have replied.
 fn round(
     waits: Waits,
     (there, back): (&[f64], &[f64]),
     answers: u32,
     chance: &mut ChaCha8Rng,
 ) -> f64 {
-    // A leader has its own answer at once.
+    // A leader's own reply takes no time.
     let own = u32::from(waits.leads);
     let one = |_| draw(there, chance) + draw(back, chance);
     let mut all: Vec<f64> = (own..waits.replicas).map(one).collect();
@@ -79,7 +79,8 @@ mod tests {
         };
         let (one, three) = (typical(1, 1), typical(3, 3));
         assert!(one.0 < three.0 && one.1 < three.1, "{one:?} {three:?}");
-        // All delays are equal: a round trip to the node, one between nodes, two for a write.
+        // With constant delays: one client round trip, plus one round for a read and two for a
+        // write.
         let waits = quorum(3, 2, 2, true).waits;
         let equal = typical_ms(waits, (&[3.0], &[1.0]), 0.0, &mut generator(7, "latency"));
         assert_eq!(equal, (Some(4.0), Some(8.0)));

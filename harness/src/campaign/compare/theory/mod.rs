@@ -1,7 +1,7 @@
-//! What theory says of a setting, to stand beside what was measured.
+//! Predicts the behaviour of a setting, for comparison with the measurements.
 //!
-//! [`Prediction`] follows from the setting alone. What also needs measured delays or failures is in
-//! the files beside: [`staleness`], [`latency`], [`uptime`], [`scaling`] and [`ring`].
+//! [`SettingPrediction`] depends only on the setting. The models in [`staleness`], [`latency`],
+//! [`uptime`] and [`scaling`] also use measurements, and [`ring`] computes key movement.
 
 mod latency;
 mod ring;
@@ -18,45 +18,45 @@ pub(crate) use self::staleness::{missed_at_most, stale_after};
 pub(crate) use self::uptime::{served, some_of};
 use crate::systems::{SystemPlan, etcd, quorum, raft};
 
-/// What a setting promises by its design.
+/// The consistency and fault tolerance that a setting has by design.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub(crate) struct Prediction {
-    /// Whether every history of it is linearizable; none: theory is silent.
+    /// Whether every history is linearizable; `None` if there is no prediction.
     pub(crate) linearizable: Option<bool>,
     /// Whether every read sees the last acknowledged write or a newer one.
     pub(crate) fresh: Option<bool>,
-    /// Nodes that may be away while reads are served.
+    /// Number of nodes that may fail with reads still available.
     pub(crate) reads_survive: u32,
-    /// Nodes that may be away while writes are served.
+    /// Number of nodes that may fail with writes still available.
     pub(crate) writes_survive: u32,
-    /// Disks that may be lost for ever without an acknowledged write.
+    /// Number of disks that may be lost without losing an acknowledged write.
     pub(crate) disks_survive: u32,
-    /// The largest share of reads that can miss the last write: those whose replicas are none of
-    /// those that acknowledged it (Bailis et al., "Probabilistically Bounded Staleness", 2012).
+    /// Upper bound on the share of reads that miss the last write: the probability that the read
+    /// and write quorums are disjoint (Bailis et al., "Probabilistically Bounded Staleness", 2012).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) stale_at_most: Option<f64>,
-    /// Whether reads make what they return durable first; none: the store has no such choice.
+    /// Whether reads write their result back first; `None` if the store has no such option.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) write_back: Option<bool>,
-    /// The answers that operations wait for.
+    /// The number of replies that reads and writes wait for.
     pub(crate) waits: Waits,
 }
 
-/// How many answers of how many replicas an operation waits for, one round after another.
+/// The number of replicas, and of replies that each round of an operation waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub(crate) struct Waits {
     pub(crate) replicas: u32,
-    /// A read: answers with what a replica holds.
+    /// Number of replies that a read waits for.
     pub(crate) read: u32,
-    /// A write, first: answers with versions; 0 if it does not ask.
+    /// Number of replies in a write's version query; 0 if it has no such round.
     pub(crate) versions: u32,
-    /// A write, then: durable acknowledgements.
+    /// Number of durable acknowledgements that a write waits for.
     pub(crate) write: u32,
-    /// Whether the coordinator is one of the replicas, and answers itself at once.
+    /// Whether the coordinator is itself a replica whose own reply takes no time.
     pub(crate) leads: bool,
 }
 
-/// What theory says of a system with these settings.
+/// Returns the theoretical properties of a system with these settings.
 pub(crate) fn predict(system: &SystemPlan) -> Prediction {
     match system {
         SystemPlan::Quorum(settings) => of_quorum(settings),
@@ -66,7 +66,7 @@ pub(crate) fn predict(system: &SystemPlan) -> Prediction {
         SystemPlan::Etcd(etcd::Settings { nodes, serializable }) => {
             of_majorities(*nodes, !serializable)
         }
-        // How it works is not known.
+        // The protocol of an external store is unknown.
         SystemPlan::ClusterFile(settings) => {
             Prediction { linearizable: None, fresh: None, ..of_majorities(settings.nodes, true) }
         }
@@ -90,9 +90,10 @@ fn of_majorities(nodes: u32, reads_ask: bool) -> Prediction {
     }
 }
 
-/// A write first asks a majority V for the newest version. Then a read meets every acknowledged write
-/// if R + W > N, the next writer meets it if V + W > N, and the next read cannot go back if what was
-/// read is on a quorum: by write-back, or because a read waits for all.
+/// Predicts the quorum store, whose writes first query a majority V for the newest version. Reads
+/// see every acknowledged write if R + W > N, and later writers do if V + W > N. Reads are
+/// monotonic if a returned value is on a quorum, through write-back or because the read waits for
+/// all replicas.
 fn of_quorum(settings: &quorum::Settings) -> Prediction {
     let quorum::Settings { n, r, w, write_back, versions, .. } = *settings;
     let majority = n / 2 + 1;
@@ -101,7 +102,7 @@ fn of_quorum(settings: &quorum::Settings) -> Prediction {
     let (fresh, linearizable) = match versions {
         quorum::Versions::Quorum => (Some(meets), Some(meets && stays)),
         quorum::Versions::CoordinatorLocal => (Some(false), Some(false)),
-        // They depend on how far clocks are apart, or are judged by another rule.
+        // These modes depend on clock skew or are checked against another consistency model.
         quorum::Versions::WallClock | quorum::Versions::Hlc | quorum::Versions::Vector => {
             (None, None)
         }
@@ -120,7 +121,7 @@ fn of_quorum(settings: &quorum::Settings) -> Prediction {
 }
 
 impl Prediction {
-    /// What the setting gives up while the network is cut, and what while it is not (Abadi 2012).
+    /// Returns what the setting gives up during a partition, and otherwise (PACELC, Abadi 2012).
     pub(crate) fn pacelc(&self) -> Option<(&'static str, &'static str)> {
         let partition = |is_consistent| if is_consistent { "availability" } else { "consistency" };
         let otherwise = |is_consistent| if is_consistent { "latency" } else { "consistency" };
@@ -128,7 +129,7 @@ impl Prediction {
     }
 }
 
-/// Ways to choose `k` of `n`.
+/// Returns the binomial coefficient: `n` choose `k`.
 fn choose(n: u32, k: u32) -> f64 {
     if k > n {
         return 0.0;
@@ -162,9 +163,8 @@ pub(crate) mod tests {
         assert_eq!(quorum(3, 2, 2, false).fresh, Some(true), "but it misses no acknowledged write");
     }
 
-    /// The rule against the protocol itself: a register of N replicas, on which one write is under
-    /// way, reads follow each other, and other clients write before and afterwards. Every choice of
-    /// replicas that reply is tried.
+    /// Checks the prediction against an exhaustive model of the protocol: one write in progress on
+    /// N replicas, followed by reads and writes, with every choice of replying replicas.
     #[test]
     fn the_rule_is_that_of_the_protocol() {
         for n in 1..=4 {
@@ -178,16 +178,16 @@ pub(crate) mod tests {
         }
     }
 
-    /// The steps of `node/src/quorum` on sets of replicas, without time.
+    /// An untimed model of `node/src/quorum` on sets of replicas.
     mod protocol {
-        /// Subsets of `n` replicas as bits, of this size.
+        /// Returns all subsets of `n` replicas with `size` members, as bitmasks.
         fn subsets(n: u32, size: u32) -> impl Iterator<Item = u32> {
             (0..1_u32 << n).filter(move |set| set.count_ones() == size)
         }
 
         type Replicas = Vec<u32>;
 
-        /// Replicas after a write of `version` reached `set`.
+        /// Returns the replicas' versions after a write of `version` reached `set`.
         fn written(replicas: &Replicas, set: u32, version: u32) -> Replicas {
             let held = |(place, held): (usize, &u32)| {
                 if set >> place & 1 == 1 { version.max(*held) } else { *held }
@@ -200,7 +200,7 @@ pub(crate) mod tests {
             asked.map(|(_, held)| *held).max().unwrap_or(0)
         }
 
-        /// All states after a read, each with what it returned.
+        /// Returns every possible result of a read, with the replicas' versions afterwards.
         fn reads(replicas: &Replicas, r: u32, w: u32, write_back: bool) -> Vec<(u32, Replicas)> {
             let n = replicas.len() as u32;
             let mut after = Vec::new();
@@ -213,7 +213,7 @@ pub(crate) mod tests {
                 if seen == 0 || !write_back || holders.count_ones() >= enough {
                     after.push((seen, replicas.clone()));
                 } else if holders.count_ones() >= w {
-                    // It answers at once, and the others are told later.
+                    // The coordinator responds at once and updates the other replicas later.
                     after.push((seen, replicas.clone()));
                 } else {
                     let reached = subsets(n, w).filter(|set| set & holders == holders);
@@ -223,19 +223,19 @@ pub(crate) mod tests {
             after
         }
 
-        /// Whether some run is not linearizable: an acknowledged write is missed by a read or by the
-        /// next writer, or a value that was read is missed by the next read or the next writer.
+        /// Returns whether some execution is not linearizable: a later read or writer misses a
+        /// value that was acknowledged or already read.
         pub(super) fn is_broken(n: u32, r: u32, w: u32, write_back: bool) -> bool {
             let majority = n / 2 + 1;
             let misses = |replicas: &Replicas, version: u32| {
                 subsets(n, r).chain(subsets(n, majority)).any(|set| newest(replicas, set) < version)
             };
             let empty = vec![0; n as usize];
-            // Acknowledged by W.
+            // Case 1: the write was acknowledged by W replicas.
             if subsets(n, w).any(|set| misses(&written(&empty, set, 1), 1)) {
                 return true;
             }
-            // Under way at any replicas, and seen by a read.
+            // Case 2: the write is in progress on any set of replicas, and a read observed it.
             (1..1_u32 << n).any(|set| {
                 let seen = reads(&written(&empty, set, 1), r, w, write_back);
                 seen.iter().any(|(version, replicas)| *version == 1 && misses(replicas, 1))

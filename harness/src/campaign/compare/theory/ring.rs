@@ -1,5 +1,5 @@
-//! How many keys get another replica when a node joins the hash ring of the quorum store, or leaves
-//! it: at best the share of one node.
+//! Computes how many key replicas move when a node joins or leaves the quorum store's hash ring.
+//! The ideal is one node's share.
 
 use serde::Serialize;
 use squall_node::members::{Members, Text};
@@ -7,23 +7,24 @@ use squall_node::ring::{Ring, VNODES_DEFAULT};
 
 const KEYS: usize = 10_000;
 
-/// Shares of the copies of all keys that change their node.
+/// The shares of key replicas that move to another node when a node joins or leaves.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub(crate) struct Moved {
-    /// Nodes before.
+    /// Number of nodes before the change.
     pub(crate) nodes: u32,
     pub(crate) joins: f64,
     pub(crate) leaves: f64,
 }
 
 impl Moved {
-    /// The best that any placement can do: one node's share, after a join and before a leave.
+    /// Returns the minimum possible movement, one node's share, for a join and for a leave.
     pub(crate) fn at_best(&self) -> (f64, f64) {
         (1.0 / f64::from(self.nodes + 1), 1.0 / f64::from(self.nodes))
     }
 }
 
-/// What the store's own ring does with `n` copies of each key; `None` if no node may leave.
+/// Measures movement on the store's real ring with `n` replicas per key. Returns `None` if there
+/// are too few nodes for one to leave.
 pub(crate) fn moved_keys(nodes: u32, n: u32) -> Option<Moved> {
     let homes = |count: u32| {
         let names: Vec<String> = (1..=count).map(|number| format!("n{number}")).collect();

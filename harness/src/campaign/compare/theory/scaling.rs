@@ -1,19 +1,19 @@
-//! How throughput grows with clients: the laws of Amdahl (1967) and Gustafson (1988), Gunther's
-//! Universal Scalability Law (1993), and the queue M/M/1.
+//! Fits throughput against the number of clients with Amdahl's law (1967), Gustafson's law (1988),
+//! Gunther's Universal Scalability Law (1993) and an M/M/1 queue.
 //!
-//! With X(C) the throughput of C clients, λ that of one, σ the share of the work that only one can do
-//! at a time, and κ what each pair costs to agree:
+//! X(C) is the throughput of C clients, λ that of one client, σ the serial share of the work, and κ
+//! the coherency cost per pair of clients:
 //!
 //! - X(C) = λ C / (1 + σ (C − 1) + κ C (C − 1)); Amdahl's law is the same with κ = 0,
 //! - Gustafson, for work that grows with the clients: X(C) = λ (C − α (C − 1)),
-//! - M/M/1: an operation takes 1 / (μ − X), with μ the most that the store can do.
+//! - M/M/1: an operation takes 1 / (μ − X), where μ is the store's maximum throughput.
 
 use serde::Serialize;
 
-/// Fewer points fit any curve.
+/// Minimum number of distinct client counts for a fit. Fewer would fit any curve.
 pub(crate) const POINTS_MIN: usize = 5;
 
-/// One measured load.
+/// The throughput and mean latency of one run with a given number of clients.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub(crate) struct Point {
     pub(crate) clients: u32,
@@ -21,25 +21,26 @@ pub(crate) struct Point {
     pub(crate) mean_ms: f64,
 }
 
-/// The laws with the parameters that fit best.
+/// The best-fit parameters of the scaling laws.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub(crate) struct Fits {
-    /// Throughput of one client, per second.
+    /// Throughput of a single client, in operations per second.
     pub(crate) lambda: f64,
     pub(crate) sigma: f64,
     pub(crate) kappa: f64,
-    /// Clients with which the throughput is largest; none: it only grows.
+    /// The number of clients at peak throughput; `None` if throughput never declines.
     pub(crate) best_clients: Option<f64>,
-    /// λ and σ of Amdahl's law alone.
+    /// λ and σ of the fit of Amdahl's law.
     pub(crate) amdahl: (f64, f64),
     /// λ and α of Gustafson's law.
     pub(crate) gustafson: (f64, f64),
-    /// Most operations per second, by the queue M/M/1.
+    /// The service rate μ of the M/M/1 model, in operations per second.
     pub(crate) mu: f64,
 }
 
 impl Fits {
-    /// Least squares; `None` for fewer than [`POINTS_MIN`] different loads.
+    /// Fits the laws by least squares. Returns `None` for fewer than [`POINTS_MIN`] client counts
+    /// or unusable data.
     pub(crate) fn of(points: &[Point]) -> Option<Fits> {
         let mut loads: Vec<u32> = points.iter().map(|point| point.clients).collect();
         loads.sort_unstable();
@@ -53,7 +54,7 @@ impl Fits {
             let row = move |point: &Point| {
                 let clients = f64::from(point.clients);
                 let pairs = if with_pairs { clients * (clients - 1.0) } else { 0.0 };
-                // Relative errors count, not those of the slowest load.
+                // Weight the rows to minimise relative error, so that no single load dominates.
                 let weight = point.per_second / clients;
                 ([1.0, clients - 1.0, pairs].map(|term| term * weight), 1.0)
             };
@@ -80,8 +81,7 @@ impl Fits {
         })
     }
 
-    /// Throughput with so many clients: by the Universal Scalability Law, by Amdahl and by
-    /// Gustafson.
+    /// Returns the throughput predicted by the Universal Scalability Law, Amdahl and Gustafson.
     pub(crate) fn per_second(&self, clients: u32) -> [f64; 3] {
         let clients = f64::from(clients);
         let others = clients - 1.0;
@@ -96,14 +96,14 @@ impl Fits {
         ]
     }
 
-    /// Mean time of an operation at this throughput, by the queue M/M/1; endless beyond saturation.
+    /// Returns the M/M/1 mean latency at this throughput; infinite at or beyond saturation.
     pub(crate) fn mean_ms(&self, per_second: f64) -> f64 {
         if per_second < self.mu { 1e3 / (self.mu - per_second) } else { f64::INFINITY }
     }
 }
 
-/// The parameters that fit rows of terms to their sums: the normal equations, by elimination. Only
-/// the first `count` terms take part.
+/// Solves a linear least-squares problem in the first `count` terms of each row, by Gauss-Jordan
+/// elimination on the normal equations. Returns `None` if they are singular.
 fn least_squares(rows: &[([f64; 3], f64)], count: usize) -> Option<[f64; 3]> {
     let mut matrix = [[0.0; 4]; 3];
     for (terms, sum) in rows {

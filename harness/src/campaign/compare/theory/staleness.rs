@@ -1,4 +1,5 @@
-//! How often a read misses the last write, if writes reach all replicas one after another.
+//! Predicts how often a read misses the last write, by Monte Carlo simulation of replication
+//! delays.
 //!
 //! Source: Bailis et al., "Probabilistically Bounded Staleness for Practical Partial Quorums", VLDB
 //! 2012. Their model is called WARS, after its four delays: a write (W) and its acknowledgement (A),
@@ -11,14 +12,14 @@ use squall_checker::sorting::LightSort as _;
 use super::Waits;
 use crate::campaign::compare::inside::Write;
 
-/// Operations that are played for each moment.
+/// Number of simulated reads per prediction.
 const TRIES: u32 = 2_000;
 
-/// Share of the reads that miss a write when they begin so long after it was acknowledged. `None`
-/// without delays.
+/// Predicts the share of reads that miss a write if they begin `after_ms` after it was
+/// acknowledged. Returns `None` without measured delays.
 ///
-/// Each write is one that was measured, with its way to every replica: on one machine they are slow
-/// together. Reads and replies take what a small message took.
+/// A write's delays to all replicas are sampled together, because they are correlated on one
+/// machine. Read requests and replies use the delays of small messages.
 pub(crate) fn stale_after(
     waits: Waits,
     after_ms: f64,
@@ -33,12 +34,12 @@ pub(crate) fn stale_after(
     for _ in 0..TRIES {
         let write = &writes[chance.random_range(0..writes.len())];
         let mut message_ms = || messages_ms[chance.random_range(0..messages_ms.len())];
-        // Both clients are as far from their coordinators as nodes are from each other.
+        // Clients are assumed to have the same message delays as nodes.
         let begin_ms = write.acknowledged_ms + message_ms() + message_ms() + after_ms;
         replies.clear();
         replies.extend((0..waits.replicas as usize).map(|replica| {
             let asked_ms = begin_ms + message_ms();
-            // A replica that never took it held a newer one by then.
+            // A replica that never stored this version already held a newer one.
             let held_ms = write.held_ms.get(replica).or(write.held_ms.last());
             let holds = held_ms.is_some_and(|held_ms| *held_ms <= asked_ms);
             (asked_ms + message_ms(), holds)
@@ -50,8 +51,8 @@ pub(crate) fn stale_after(
     Some(f64::from(stale) / f64::from(TRIES))
 }
 
-/// The largest share of reads that can miss the last `k` writes, if writes choose their replicas
-/// independently.
+/// Returns an upper bound on the share of reads that miss the last `k` writes, assuming that writes
+/// choose their replicas independently.
 pub(crate) fn missed_at_most(stale_at_most: f64, k: i32) -> f64 {
     stale_at_most.powi(k)
 }
@@ -62,7 +63,8 @@ mod tests {
     use crate::campaign::compare::theory::tests::quorum;
     use crate::seed::generator;
 
-    /// Writes that reach three replicas after 1, 4 and 16 ms, and messages of 1 ms.
+    /// Predicts the stale share for writes that reach the replicas after 1, 4 and 16 ms, with 1 ms
+    /// messages.
     fn stale(r: u32, w: u32, after_ms: f64) -> f64 {
         let held_ms = vec![1.0, 4.0, 16.0];
         let acknowledged_ms = held_ms[w as usize - 1] + 1.0;
@@ -74,7 +76,7 @@ mod tests {
     #[test]
     fn quorums_that_meet_miss_nothing_and_others_less_and_less() {
         assert_eq!((stale(2, 2, 0.0), stale(1, 3, 0.0)), (0.0, 0.0));
-        // All messages are equally fast, and the first replica is asked first.
+        // With equal message delays, the replica that is updated first also replies first.
         assert_eq!((stale(1, 1, 0.0), stale(3, 1, 0.0)), (0.0, 0.0));
         let slow = Write { held_ms: vec![1.0, 40.0], acknowledged_ms: 2.0 };
         let messages: Vec<f64> = (1..=9).map(f64::from).collect();

@@ -1,8 +1,8 @@
-//! How often enough replicas are up, if each fails on its own.
+//! Predicts quorum availability, assuming that replicas fail independently.
 
 use super::{Waits, choose};
 
-/// Share of the time in which at least `needed` of `all` replicas are up, each with the
+/// Returns the probability that at least `needed` of `total` replicas are up, if each has
 /// availability `up` = MTBF / (MTBF + MTTR).
 pub(crate) fn some_of(needed: u32, all: u32, up: f64) -> f64 {
     let exactly = |count: u32| {
@@ -11,8 +11,8 @@ pub(crate) fn some_of(needed: u32, all: u32, up: f64) -> f64 {
     (needed..=all).map(exactly).sum::<f64>().min(1.0)
 }
 
-/// Shares of the reads and writes that are served: the node that is asked is up, and reaches enough
-/// replicas.
+/// Predicts the shares of reads and writes that succeed: the coordinator must be up and reach a
+/// quorum.
 pub(crate) fn served(waits: Waits, coordinator: f64, replica: f64) -> (f64, f64) {
     let of = |needed| coordinator * some_of(needed, waits.replicas, replica);
     (of(waits.read), of(waits.write.max(waits.versions)))

@@ -1,4 +1,4 @@
-//! Pictures of what is no register: queues, sets, counters, locks and stores.
+//! Tests of the witness picture for queues, sets, counters, locks and key-value stores.
 
 use squall_checker::history::History;
 use squall_checker::linearizability::{Options, check_objects, first_violation_of};
@@ -7,7 +7,8 @@ use squall_checker::model::ModelChoice;
 use super::assert_well_formed;
 use crate::results::Picture;
 
-/// Rows `process f argument invoked returned seen`, times in milliseconds; `-` never returned.
+/// Renders the violation in `rows`, which are lines of `process f argument invoked returned
+/// result`. Times are in milliseconds, and `-` means that the operation never returned.
 fn picture(model: ModelChoice, rows: &str) -> Picture {
     let mut events: Vec<(u64, bool, String)> = Vec::new();
     for row in rows.lines().map(str::trim).filter(|row| !row.is_empty()) {

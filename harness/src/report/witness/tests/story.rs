@@ -1,4 +1,4 @@
-//! Small histories that break the rule, told operation by operation; times in milliseconds.
+//! Builds small non-linearizable histories one operation at a time. Times are in milliseconds.
 
 use serde_json::{Value, json};
 
@@ -12,8 +12,8 @@ impl Story {
         Story { header: Value::Null, lines: Vec::new() }
     }
 
-    /// 17, much later 18, then 17 again; a read of 18 and an unknown write beside them, within a
-    /// partition, after a kill.
+    /// Builds a history that writes 17, later writes 18, and then reads 17 during a partition. It
+    /// also has a read of 18, an indeterminate write and an earlier kill.
     pub(super) fn stale_read(key: &str) -> Story {
         let mut story = Story::new();
         story.header = json!({"squall_history": 1, "run": "20260214T093012Z-quorum-seed7", "seed": 7,
@@ -101,7 +101,6 @@ impl Story {
         self.lines.push((time_ms, line));
     }
 
-    /// The lines of the history.
     pub(super) fn text(&self) -> String {
         let mut lines = self.lines.clone();
         lines.sort_by_key(|(time_ms, _)| *time_ms);

@@ -1,5 +1,5 @@
-//! The balancer in front of the nodes, and the connections through it that prove what is wrong with
-//! it.
+//! Injects faults into the load balancer in front of the nodes, and verifies them with test
+//! connections through it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,14 +14,14 @@ use crate::run::faults::blocking;
 use crate::run::faults::network::Network;
 use crate::run::faults::probe::Probe;
 
-/// How often ports are used up that connections gave back: short against a fault, and long against
-/// the 10 ms that it takes for five nodes.
+/// Interval at which freed ports are occupied again: short compared with a fault, and long compared
+/// with the 10 ms that this takes for five nodes.
 const REFILL: Duration = Duration::from_millis(200);
 
-/// Empties the balancer's flow table, and uses up its ports.
+/// Flushes the load balancer's flow table or exhausts its ports.
 pub(super) struct Balancer {
     network: Arc<Network>,
-    /// The nodes behind it.
+    /// Names of the nodes behind the load balancer.
     nodes: Vec<String>,
 }
 
@@ -51,7 +51,7 @@ impl Injector for Balancer {
         })
     }
 
-    /// Connections that stood when the ports were used up give theirs back. Those are used up too.
+    /// Keeps the ports exhausted by occupying those that older connections free when they close.
     fn hold<'a>(&'a self, resolved: &'a Resolved, until: Instant) -> Work<'a, ()> {
         Box::pin(async move {
             while resolved.state.balancer.no_ports && Instant::now() < until {

@@ -1,4 +1,5 @@
-//! Certificates that expire: a node finds one when it is started again, and a handshake shows it.
+//! Injects expired TLS certificates. A node loads its certificate on restart, and a handshake
+//! verifies which one it presents.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,13 +14,12 @@ use crate::run::faults::blocking;
 use crate::run::faults::probe::Probe;
 use crate::systems::cluster_file::Shown;
 
-/// How long a restarted node may take to show its certificate.
+/// Time allowed for a restarted node to present its certificate.
 const BOUND: Duration = Duration::from_secs(20);
 
-/// Between two handshakes.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Lets the certificates of nodes expire, and renews them.
+/// Replaces the nodes' certificates with expired ones, and renews them on heal.
 pub(super) struct Certificates {
     cluster: Arc<Cluster>,
 }
@@ -29,7 +29,8 @@ impl Certificates {
         Certificates { cluster: Arc::clone(cluster) }
     }
 
-    /// Shakes hands with a node until it shows the wanted certificate. `None` if another fault ends it.
+    /// Repeats TLS handshakes until the node presents the `expected` certificate or time runs out.
+    /// Returns `None` if the node is down.
     async fn see(&self, node: &str, wanted: &Shown) -> Result<Option<Proof>> {
         let began = Instant::now();
         let limit = Patience::with(BOUND, self.cluster.target(node).init_pid);
@@ -51,7 +52,7 @@ impl Certificates {
         Ok(None)
     }
 
-    /// What the nodes of a fault show that are not down for other reasons.
+    /// Probes the certificate of each target of `fault` that is running.
     async fn see_all(&self, fault: &Transition<'_>, wanted: &Shown) -> Result<Vec<Proof>> {
         let mut proofs = Vec::new();
         for node in &fault.resolved.nodes {

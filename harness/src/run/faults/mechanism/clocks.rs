@@ -1,8 +1,8 @@
-//! Wall clocks: set by a store into a page, and seen to show what they should.
+//! Injects wall-clock faults by writing to a node's clock page, and verifies the time that results.
 //!
-//! The node's own answer is the proof, where it tells the time and finely enough; else a program of
-//! ours that runs under the same page, and the proof says that it is by proxy. A proxy proves
-//! nothing of a node that was seen to read its clock past the redirect.
+//! The preferred evidence is the node's own reported time, if it is precise enough. Otherwise a
+//! helper process that uses the same page is read, and the evidence is marked as by proxy. A proxy
+//! proves nothing about a node that was seen to bypass the clock redirect.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -24,30 +24,28 @@ use crate::run::faults::blocking;
 use crate::run::faults::probe::Probe;
 use crate::sandbox::place::squall_program;
 
-/// How long a node's own answers may take to show the skew: some round trips; a drift of 1 % has
-/// gained 5 ms by then.
+/// Time allowed for the node's own replies to show the skew. A 1 % drift gains 5 ms in this time.
 const OWN_BOUND: Duration = Duration::from_millis(500);
-/// One answer. A node that is stopped gives none.
+/// Timeout for one clock query; a paused node never replies.
 const ANSWER_BOUND: Duration = Duration::from_millis(250);
-/// How long the proxy may take: several starts of a program on a loaded machine.
+/// Time allowed for probing by proxy: several process starts on a loaded machine.
 const PROXY_BOUND: Duration = Duration::from_secs(2);
-/// Between two looks.
 const PAUSE: Duration = Duration::from_millis(5);
-/// The coarsest answer that tells whether a clock is right again.
+/// Coarsest clock resolution that can show that a clock is correct again.
 const FINE_NS: i64 = 1_000_000;
-/// What two readings of one clock by different processes are allowed to differ by.
+/// Tolerance between readings of the same clock by different processes.
 const MARGIN_NS: i64 = 50_000;
 
-/// What a proof must show.
+/// The condition that a clock probe must establish.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Must {
-    /// The clock is as it should be, and certainly wrong.
+    /// The clock matches its page and definitely differs from the true time.
     Bite,
-    /// The clock is as it should be: right, unless another fault holds it.
+    /// The clock matches its page: it is correct, unless another fault still skews it.
     Fit,
 }
 
-/// Moves the wall clocks of nodes.
+/// Skews the wall clocks of nodes.
 pub(super) struct Clocks {
     cluster: Arc<Cluster>,
 }
@@ -70,7 +68,7 @@ impl Injector for Clocks {
         })
     }
 
-    /// The world is released: a drift takes its time to show.
+    /// Releases the lock first, because a drift takes time to become measurable.
     fn verify_injected<'a>(&'a self, fault: &'a mut Transition<'_>) -> Work<'a, Probe> {
         Box::pin(async {
             fault.release_world();
@@ -111,8 +109,7 @@ impl Clocks {
         Clocks { cluster: Arc::clone(cluster) }
     }
 
-    /// Looks at the clocks of these nodes until each is seen to be as it must, or is not within the
-    /// bounds.
+    /// Probes each node's clock until it meets `expectation` or the time limit expires.
     async fn prove_clocks(
         &self,
         nodes: impl Iterator<Item = &String>,
@@ -145,7 +142,8 @@ impl Clocks {
             watch.look(|| blocking(move || read_by_proxy(&page))).await?;
             watch.rest().await;
         }
-        // Of a heal it does: such a node cannot be wrong by us.
+        // A proxy is still valid for a heal, because a node that bypasses the redirect cannot be
+        // skewed.
         if must == Must::Bite && self.pages()?.is_passed_by(node) {
             watch.ok = false;
             return Ok(watch.seen(Some(format!(
@@ -156,7 +154,7 @@ impl Clocks {
         Ok(watch.seen(Some(why)))
     }
 
-    /// Asks the node itself; why its answers are no proof, if they are not.
+    /// Probes the clock through the node's own replies. Returns the reason if they prove nothing.
     async fn ask_node(&self, watch: &mut Watch<'_>) -> Option<String> {
         let member = self.cluster.nodes().iter().find(|member| member.id == watch.node)?;
         let patience = |bound| Patience::with(bound, self.cluster.target(&member.id).init_pid);
@@ -193,7 +191,7 @@ impl Clocks {
     }
 }
 
-/// Looks at one node's clock.
+/// State of a probe that reads one node's clock repeatedly.
 struct Watch<'a> {
     clocks: &'a Pages,
     node: &'a str,
@@ -201,7 +199,7 @@ struct Watch<'a> {
     by: By,
     ok: bool,
     last: Option<Look>,
-    /// Whether another reading of the kind would prove no more.
+    /// Whether further readings from the same source could not prove anything more.
     is_hopeless: bool,
     off_us: Option<i64>,
     looks: u32,
@@ -224,7 +222,7 @@ impl<'a> Watch<'a> {
         }
     }
 
-    /// Takes one reading, unless another fault set the clock meanwhile.
+    /// Takes and evaluates one reading, discarding it if another fault set the clock meanwhile.
     async fn look<F: Future<Output = Result<Reading>>>(
         &mut self,
         read: impl FnOnce() -> F,
@@ -244,7 +242,7 @@ impl<'a> Watch<'a> {
         Ok(())
     }
 
-    /// Between two looks, if there is to be another.
+    /// Sleeps before the next reading, unless the probe is finished.
     async fn rest(&self) {
         if !self.ok && !self.is_hopeless {
             tokio::time::sleep(PAUSE).await;
@@ -264,13 +262,13 @@ impl<'a> Watch<'a> {
     }
 }
 
-/// Names what is left of a fault on a node's clock.
+/// Describes a node's remaining clock offset, or returns `None` if it is zero.
 fn leftover(node: &str, off_ns: i64) -> Option<String> {
     (off_ns != 0).then(|| format!("the clock of {node} is off by {off_ns} ns"))
 }
 
-/// Starts a program of ours under the page and hears what its clocks show. Its monotonic clock is
-/// ours, and tells when it read the other one.
+/// Reads the wall clock in a helper process that uses `page`. The helper shares this process's
+/// monotonic clock, which bounds the true time of the reading.
 fn read_by_proxy(page: &Path) -> Result<Reading> {
     let mut command = Command::new(squall_program());
     command.arg("__clocks").env_clear().stdin(Stdio::null()).stdout(Stdio::piped());
@@ -292,8 +290,8 @@ fn read_by_proxy(page: &Path) -> Result<Reading> {
     })
 }
 
-/// What the reader says (`squall __clocks`): its wall clock, between two readings of its monotonic
-/// one, in ns.
+/// Returns the output of `squall __clocks`: a wall-clock reading between two monotonic readings, in
+/// nanoseconds.
 pub(crate) fn readings() -> String {
     let (before, shown, after) = (monotonic_ns(), true_ns(), monotonic_ns());
     format!("{before} {shown} {after}\n")

@@ -1,4 +1,5 @@
-//! Faults of the user's own: commands begin and end them, and a command looks whether they did.
+//! Runs user-defined faults. Commands in the cluster file start and end each fault and check that
+//! this worked.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use super::{Injector, Transition, Update, Work};
 use crate::run::faults::probe::Probe;
 use crate::systems::cluster_file::{OwnFaults, Step};
 
-/// Runs the commands of a cluster file.
+/// Runs the fault commands of a cluster file.
 pub(super) struct Commands {
     own: Option<Arc<OwnFaults>>,
 }
@@ -19,8 +20,8 @@ impl Commands {
         Commands { own }
     }
 
-    /// Takes one step of each fault, one after the other: they are the user's, who may not expect two
-    /// at once.
+    /// Runs `step` for each fault in turn, because user commands may not expect to run
+    /// concurrently.
     async fn tell(&self, faults: &BTreeSet<(String, String)>, step: Step) -> Vec<Proof> {
         let mut proofs = Vec::new();
         for (name, node) in faults {

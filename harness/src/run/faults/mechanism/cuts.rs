@@ -1,5 +1,5 @@
-//! Cut links between nodes, and the datagrams over every pair of nodes that prove them. They are
-//! applied with all other links.
+//! Verifies network partitions by sending datagrams between every pair of nodes. The cuts
+//! themselves are applied together with all other link changes.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::run::faults::blocking;
 use crate::run::faults::network::Network;
 use crate::run::faults::probe::Probe;
 
-/// Cuts links between nodes.
+/// Injector for network partitions between nodes.
 pub(super) struct Cuts {
     network: Arc<Network>,
 }
@@ -22,7 +22,7 @@ impl Cuts {
         Cuts { network: Arc::clone(network) }
     }
 
-    /// Proves that exactly the links are cut that are cut in `state`.
+    /// Probes that the cut links are exactly those in `state`.
     async fn prove(&self, state: &State) -> Result<Proof> {
         let network = Arc::clone(&self.network);
         let (cuts, links) = (state.cuts.clone(), state.links.clone());
@@ -49,7 +49,7 @@ impl Injector for Cuts {
         }))
     }
 
-    /// When a domain is lost, the links of the clients are cut too.
+    /// Also probes changed links, because losing a failure domain cuts the clients' links too.
     fn verify_injected<'a>(&'a self, fault: &'a mut Transition<'_>) -> Work<'a, Probe> {
         Box::pin(async {
             let changed = prove_changed(&self.network, &mut fault.update).await?;

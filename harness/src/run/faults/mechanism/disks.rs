@@ -1,4 +1,4 @@
-//! Disks in trouble and without power, and the bytes and operations that prove it.
+//! Injects disk faults and power failures, and verifies them with probe files and test operations.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,20 +16,20 @@ use crate::run::cluster::Cluster;
 use crate::run::faults::blocking;
 use crate::run::faults::probe::Probe;
 
-/// How long a torn power cut waits for an fsync to be cut in. A store that is written to asks for
-/// one within milliseconds; for one that is not, a cut between two writes is as good as any.
+/// How long a torn power cut waits for an fsync to interrupt. A store under write load issues one
+/// within milliseconds; for an idle store, any moment is as good as another.
 const FSYNC_BOUND: Duration = Duration::from_millis(50);
 
-/// Nodes whose disks change, with what is wrong with them from now on.
+/// Nodes whose disks change, each with its new fault state.
 type Changed<'a> = Vec<(&'a String, &'a Trouble)>;
 
-/// Disks whose power is about to be cut, with what the probes left on those that are mounted.
+/// Disks whose power is about to be cut, each with its witness if it is mounted.
 pub(super) type PowerCuts = LiteMap<String, (Cut, Option<Witness>)>;
 
-/// Gives nodes disks that fail, and cuts their power.
+/// Injects faults into the nodes' FUSE disks and cuts their power.
 pub(super) struct Disks {
     cluster: Arc<Cluster>,
-    /// Tells the bytes of one probe of a disk from those of another.
+    /// Counter that makes the data of each disk probe unique.
     stamp: AtomicU64,
 }
 
@@ -42,8 +42,8 @@ impl Injector for Disks {
         "fuse".to_owned()
     }
 
-    /// What is wrong with disks from now on, each proved; and probes on disks whose power is about
-    /// to be cut.
+    /// Sets and verifies each disk's new fault state, and writes probe data to disks that will lose
+    /// power.
     fn apply<'a>(&'a self, update: &'a mut Update) -> Work<'a, ()> {
         Box::pin(async move {
             let (change, after) = (&update.change, &update.after);
@@ -65,12 +65,12 @@ impl Injector for Disks {
         })
     }
 
-    /// The nodes are killed. Now the power goes, and what the probes left is looked at.
+    /// Cuts the power, now that the nodes are killed, and checks which probe data survived.
     fn finish<'a>(&'a self, update: &'a mut Update) -> Work<'a, ()> {
         Box::pin(async move {
             let power_cuts = std::mem::take(&mut update.power_cuts);
             update.proofs.extend(self.cut_power(power_cuts).await?);
-            // A node that was started on a disk that is still in trouble may end of it again.
+            // A node restarted on a disk that is still faulty may exit again.
             for node in &update.change.restart {
                 if update.after.disks.get(node).is_some_and(Trouble::may_end_a_node) {
                     self.cluster.expect_exit(node);
@@ -80,7 +80,8 @@ impl Injector for Disks {
         })
     }
 
-    /// Only the node's own writes can land elsewhere, so they are counted at the end.
+    /// Counts misdirected writes just before the heal, since only the node's own writes are
+    /// affected.
     fn verify_held<'a>(&'a self, resolved: &'a Resolved, _now: &'a State) -> Work<'a, Vec<Proof>> {
         Box::pin(async {
             let disks = resolved.state.disks.iter();
@@ -98,7 +99,7 @@ impl Injector for Disks {
                     fault.healed(self.why_unproved(fault.resolved, &fault.update.change)),
                 ));
             }
-            // What was seen while the change was applied is not of the power.
+            // Discard the evidence gathered during the update, which says nothing about the power.
             fault.update.proofs = self.prove_power(fault.resolved, &fault.update.after).await?;
             Ok(Some(fault.healed("another fault keeps the node down")))
         })
@@ -140,7 +141,7 @@ impl Disks {
         Ok(proofs)
     }
 
-    /// The power is back: the nodes run, their disks are mounted and do what disks do.
+    /// Verifies that power is restored: the nodes run, and their disks are mounted and working.
     async fn prove_power(&self, resolved: &Resolved, now: &State) -> Result<Vec<Proof>> {
         let mut proofs = Vec::new();
         for node in resolved.state.down.difference(&now.down) {
@@ -158,8 +159,8 @@ impl Disks {
         Ok(proofs)
     }
 
-    /// Why nothing was seen of a mended disk. Damage that was done stays: a node that refuses it is
-    /// right.
+    /// Explains why a disk's heal has no evidence. Existing damage remains, and a node may rightly
+    /// refuse to start on it.
     fn why_unproved(&self, resolved: &Resolved, change: &Change) -> &'static str {
         let is_damaged = |node: &String| self.cluster.disk(node).is_some_and(Disk::is_damaged);
         let changes = |node: &String| change.disks.contains_key(node);
@@ -174,7 +175,7 @@ impl Disks {
         }
     }
 
-    /// The disks that lied and are to lie no more, and the others.
+    /// Splits the changed disks into those whose lying-fsync fault ends and all others.
     fn tell_liars<'a>(&self, change: &'a Change) -> Result<(Changed<'a>, Changed<'a>)> {
         let (mut liars, mut others) = (Changed::new(), Changed::new());
         for (node, trouble) in &change.disks {
@@ -185,8 +186,8 @@ impl Disks {
         Ok((liars, others))
     }
 
-    /// A disk that lied is replaced, and with that all of them lose their power at once: only so a
-    /// lie comes out.
+    /// Ends a lying-fsync fault by cutting the power of all affected disks at once, which is the
+    /// only way to expose the lost writes, and then restarts their nodes.
     async fn replace_liars(
         &self,
         liars: Changed<'_>,
@@ -230,7 +231,7 @@ impl Disks {
         let disk = self.disk(node)?;
         let before = disk.trouble();
         if trouble.may_end_a_node() {
-            // From now on, and before the first operation fails.
+            // Allow the exit before the first operation can fail.
             self.cluster.expect_exit(node);
             disk.take_failures();
         }
@@ -244,7 +245,7 @@ impl Disks {
             }
         }
         let damage_ends = before.damages() && !trouble.damages();
-        // Where the disk was well until now, the probe is prepared on it first.
+        // If the disk was healthy until now, prepare the probe file before the fault starts.
         let report = self.prove_disk(node, trouble.clone(), before, is_worse).await?;
         Ok(report.map(|mut report| {
             if misplaced > 0 {
@@ -257,9 +258,9 @@ impl Disks {
         }))
     }
 
-    /// A node whose disk failed it is started again on the mended one: it has ended, or it may be
-    /// about to. One that met no error goes on, unless its disk was damaged: that comes out when it
-    /// reads what it has.
+    /// Restarts a node on its healed disk if the node has exited or met an I/O error. A node that
+    /// met no error keeps running, unless its disk was damaged, which shows only when it rereads
+    /// its data.
     async fn replace_node(
         &self,
         node: &String,
@@ -280,16 +281,16 @@ impl Disks {
         Ok(())
     }
 
-    /// Whether a node that ended is to run again, and nothing else starts it. Who is out comes back
-    /// with nothing, when it is taken in.
+    /// Returns whether this injector must restart a stopped node. Removed nodes are excluded: they
+    /// restart with no data when they rejoin.
     fn is_started_here(&self, node: &String, change: &Change, after: &State) -> bool {
         !after.down.contains(node)
             && !change.restart.contains(node)
             && !self.cluster.record(node, |node| node.is_out())
     }
 
-    /// Proves what is wrong with a mounted disk; with `prepare` the trouble is made in between, and
-    /// the file of the probe before. `None` if the node does not run, or ended this moment.
+    /// Sets a disk's fault state and probes it. With `prepare`, the probe file is written first.
+    /// Returns `None` if the node is not running.
     async fn prove_disk(
         &self,
         node: &str,
@@ -346,7 +347,7 @@ impl Disks {
         let init_pid = target.init_pid?;
         let (disk, stamp) = (disk.clone(), self.stamp.fetch_add(1, Ordering::Relaxed) + 1);
         let open = move || Ok(DiskProbe::open(&target.id, init_pid, &target.data, &disk, stamp)?);
-        // It ended by itself this moment, which is its watcher's finding.
+        // An error means that the node has just exited, which its supervisor task records.
         blocking(open).await.ok()
     }
 
@@ -356,11 +357,12 @@ impl Disks {
     }
 }
 
-/// What shows that the power of a node's disk went.
+/// The means by which a power cut on a node's disk is verified.
 pub(in crate::run::faults) enum Witness {
-    /// The bytes of a probe.
+    /// Data that a probe wrote before the cut.
     Left(Left),
-    /// Only the disk of this node itself: it holds something that keeps probes out of its folder.
+    /// The named node's disk is holding an operation that blocks probes, so only its own report
+    /// counts.
     Held(String),
 }
 
@@ -375,12 +377,12 @@ fn cut_while_held(disk: &Disk, node: String, cut: Cut) -> Result<DiskReport> {
     Ok(DiskReport { ok: true, node, said, lost, flips: Vec::new(), took_us })
 }
 
-/// The bits that are to flip now: those of a fault in force have flipped.
+/// Returns the bit rot to apply now, or `None` if an already active fault has applied it.
 fn new_rot<'a>(trouble: &'a Trouble, before: &Trouble) -> Option<&'a Rot> {
     trouble.rot.as_ref().filter(|rot| before.rot.as_ref() != Some(rot))
 }
 
-/// Names what is left of a fault on a node's disk.
+/// Describes a node's remaining disk fault, or returns `None` if the disk is healthy.
 fn leftover(node: &str, trouble: &Trouble) -> Option<String> {
     (*trouble != Trouble::default())
         .then(|| format!("the disk of {node} still has a fault: {trouble:?}"))

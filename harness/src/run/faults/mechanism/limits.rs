@@ -1,4 +1,4 @@
-//! Limited nodes: what their groups and processes may use, and what proves it.
+//! Injects and verifies resource limits on a node's CPU time, memory and file descriptors.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -17,19 +17,19 @@ use crate::run::faults::blocking;
 use crate::run::faults::probe::Probe;
 use crate::sandbox::groups;
 
-/// How long a limit may take to be seen: a burner needs 300 ms, so this is patience with a loaded
+/// Time allowed for verifying a CPU limit. The burner needs 300 ms; the rest allows for a loaded
 /// machine.
 const BURN_BOUND: Duration = Duration::from_secs(5);
-/// How long a node whose descriptors are to be limited may take to be ready.
+/// Time allowed for a node to become ready before its file descriptors are limited.
 const READY_BOUND: Duration = Duration::from_secs(2);
-/// How long the kernel may take to kill a node for want of memory: a hog takes 100 MiB in a tenth
-/// of a second.
+/// Time allowed for the kernel to OOM-kill a node. The memory hog takes 100 MiB in a tenth of a
+/// second.
 const MEMORY_BOUND: Duration = Duration::from_secs(10);
 
-/// Limits the processor time, the memory and the file descriptors of nodes.
+/// Limits the CPU time, memory and file descriptors of nodes.
 pub(super) struct Limits {
     cluster: Arc<Cluster>,
-    /// What nodes whose descriptors are limited had before.
+    /// The original descriptor limits of the nodes that are currently limited.
     descriptors: Mutex<LiteMap<String, Descriptors>>,
 }
 
@@ -56,7 +56,7 @@ impl Injector for Limits {
             .to_owned()
     }
 
-    /// A node whose memory is taken is dead afterwards.
+    /// Applies the changed limits. A node whose memory is exhausted is killed by the kernel.
     fn apply<'a>(&'a self, update: &'a mut Update) -> Work<'a, ()> {
         Box::pin(async move {
             update.proofs.extend(self.limit_processors(&update.change).await?);
@@ -69,7 +69,7 @@ impl Injector for Limits {
                         None => self.lift_memory(node).await?,
                     }
                 }
-                // One that is about to be started again has limits of its own.
+                // A node that is about to restart gets fresh limits, which `finish` handles.
                 if before.spare_descriptors != now.spare_descriptors
                     && !update.change.restart.contains(node)
                 {
@@ -81,8 +81,8 @@ impl Injector for Limits {
         })
     }
 
-    /// A node that was started meanwhile is to be limited as before. Groups outlive their
-    /// processes, so this is about descriptors alone.
+    /// Reapplies descriptor limits to restarted nodes. Other limits persist, as cgroups outlive
+    /// processes.
     fn finish<'a>(&'a self, update: &'a mut Update) -> Work<'a, ()> {
         Box::pin(async move {
             for node in &update.change.restart {
@@ -103,8 +103,8 @@ impl Injector for Limits {
             if fault.resolved.state.down.is_empty() {
                 return Ok(Some(fault.healed("the target node is down")));
             }
-            // Its nodes were killed for want of memory, or meanwhile by another fault. What is left
-            // to see is that they are back.
+            // The target nodes were killed, by the OOM killer or by another fault, so verify that
+            // they are back.
             Ok(Some(prove_returns(&self.cluster, fault).await))
         })
     }
@@ -115,7 +115,8 @@ impl Limits {
         Limits { cluster: Arc::clone(cluster), descriptors: Mutex::default() }
     }
 
-    /// All nodes at once: each takes a third of a second to be seen.
+    /// Applies and probes the CPU limits of all nodes concurrently, as each probe takes a third of
+    /// a second.
     async fn limit_processors(&self, change: &Change) -> Result<Vec<Proof>> {
         let mut burning = JoinSet::new();
         for (node, Relimited { before, now }) in &change.limits {
@@ -131,7 +132,8 @@ impl Limits {
         Ok(proofs)
     }
 
-    /// `None` if the node has ended by itself this moment, which is its watcher's finding.
+    /// Exhausts a node's memory until the kernel kills it. Returns `None` if the node is not
+    /// running.
     async fn exhaust(&self, node: &str, spare_kib: u32) -> Result<Option<Proof>> {
         let group = self.cluster.group(node).clone();
         let Some(init_pid) = self.cluster.target(node).init_pid else {
@@ -161,8 +163,8 @@ impl Limits {
     }
 
     async fn limit_descriptors(&self, node: &str, spare: Option<u32>) -> Result<Option<Proof>> {
-        // One that is starting has opened little yet, and what would be left to it does not let it
-        // start: no fault of its own.
+        // Wait until the node is ready. While starting it has few files open, so the limit would
+        // keep it from starting through no fault of its own.
         if spare.is_some() && self.cluster.ask_ready(node, READY_BOUND).await.is_err() {
             return Ok(None);
         }
@@ -182,7 +184,7 @@ impl Limits {
             .lock()
             .expect("no holder of this lock panics")
             .insert(node.to_owned(), limits);
-        // It ended by itself between the look and the limit.
+        // A failure does not count if the node exited just before the limit was set.
         Ok((done.ok || self.cluster.is_running(node)).then(|| Proof::from(done).on(node)))
     }
 }

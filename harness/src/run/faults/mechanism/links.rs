@@ -1,5 +1,5 @@
-//! Links: changed all at once, cuts included, and seen by what happens to datagrams and connections
-//! on them.
+//! Applies all link changes at once, including partitions, and verifies them by their effect on
+//! test datagrams and connections.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::run::faults::blocking;
 use crate::run::faults::network::Network;
 use crate::run::faults::probe::Probe;
 
-/// Delays, loses, reorders and damages what goes over links.
+/// Delays, drops, reorders and corrupts packets on network links.
 pub(super) struct Links {
     network: Arc<Network>,
 }
@@ -69,7 +69,8 @@ impl Injector for Links {
     }
 }
 
-/// Proves that links that are degraded in another way than before are so. `None` if there are none.
+/// Probes that each link whose degradation changed behaves as requested. Returns `None` if none
+/// changed.
 pub(super) async fn prove_changed(
     network: &Arc<Network>,
     update: &mut Update,
@@ -83,8 +84,8 @@ pub(super) async fn prove_changed(
     report.map(Proof::from).map(Some).context("cannot probe the links that changed")
 }
 
-/// Like [`prove_changed`] for links that only became better. Where nothing can be seen of that,
-/// nothing speaks against it.
+/// Like [`probe_changed_links`], for links that only improved. A probe that observed nothing is
+/// discarded instead of counting as a failure.
 pub(super) async fn prove_better(
     network: &Arc<Network>,
     update: &mut Update,

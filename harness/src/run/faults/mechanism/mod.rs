@@ -1,8 +1,8 @@
-//! The parts of the world that faults change: one mechanism, one file.
+//! Defines the [`Injector`] trait, with one implementation for each fault mechanism.
 //!
-//! A mechanism applies its part of an update and shows that this took effect. A new one is a file
-//! here and a line in [`all`]. What it changes is a field of the world's [`State`], which faults
-//! name by a variant of `squall_nemeses::Mechanism`.
+//! An injector applies its part of a state update and verifies the effect. A new one needs a file
+//! here and an entry in [`all_injectors`]. It manages one field of [`State`], which faults select
+//! through a variant of `squall_nemeses::Mechanism`.
 
 pub(super) mod balancer;
 mod certificates;
@@ -39,16 +39,16 @@ use super::probe::Probe;
 use crate::run::cluster::Cluster;
 use crate::systems::cluster_file::OwnFaults;
 
-/// What a mechanism does.
+/// The boxed future that an injector's methods return.
 pub(super) type Work<'a, T> = Pin<Box<dyn Future<Output = Result<T>> + Send + 'a>>;
 
-/// All mechanisms, in the order in which they apply an update:
+/// Creates all injectors, in the order in which they apply an update:
 ///
-/// - limits before processes: a node must run for the kernel to kill it, and a node that is started
-///   again needs its memory back
-/// - disks before processes: a node that loses power leaves the bytes of a probe first, and a node
-///   that is started again needs its disk
-/// - certificates before processes: a node reads its own when it starts
+/// - limits before processes: a node must be running for the kernel to OOM-kill it, and a restarted
+///   node needs its memory back
+/// - disks before processes: probe data is written before a node loses power, and a restarted node
+///   needs its disk
+/// - certificates before processes: a node reads its certificate when it starts
 pub(super) fn all(
     cluster: &Arc<Cluster>,
     network: &Arc<Network>,
@@ -69,36 +69,36 @@ pub(super) fn all(
     ]
 }
 
-/// One part of the world: how a change of it is applied, and how it is seen.
+/// Applies and verifies the faults of one mechanism, such as links, disks or clocks.
 pub(super) trait Injector: Send + Sync {
-    /// What it changes of the world.
+    /// Returns the fault mechanisms that this injector implements.
     fn parts(&self) -> &'static [Part];
 
-    /// What brought a fault about, by the name that receipts give it.
+    /// Returns the name of the back end that applied `fault`, such as `fuse`, for its receipt.
     fn back_end(&self, fault: &Transition<'_>) -> String;
 
-    /// Reads what the next injection or heal of such a fault would reset.
+    /// Saves any counters that the next injection or heal would reset.
     fn save_counters(&self) -> Work<'_, ()> {
         Box::pin(async { Ok(()) })
     }
 
-    /// Applies its part of an update.
+    /// Applies this injector's part of `update`.
     fn apply<'a>(&'a self, _update: &'a mut Update) -> Work<'a, ()> {
         Box::pin(async { Ok(()) })
     }
 
-    /// Does what had to wait until every mechanism had applied its part. The last mechanism comes
-    /// first.
+    /// Completes work that must wait until all injectors have applied their parts. Injectors are
+    /// called in reverse order.
     fn finish<'a>(&'a self, _update: &'a mut Update) -> Work<'a, ()> {
         Box::pin(async { Ok(()) })
     }
 
-    /// Shows whether a fault that was just applied took effect.
+    /// Probes whether a fault that was just applied took effect.
     fn verify_injected<'a>(&'a self, fault: &'a mut Transition<'_>) -> Work<'a, Probe> {
         Box::pin(async { Ok(fault.injected()) })
     }
 
-    /// Keeps a fault in force until then.
+    /// Keeps a fault active until `until`.
     fn hold<'a>(&'a self, _resolved: &'a Resolved, until: Instant) -> Work<'a, ()> {
         Box::pin(async move {
             sleep_until(until).await;
@@ -106,74 +106,75 @@ pub(super) trait Injector: Send + Sync {
         })
     }
 
-    /// Shows before the heal whether a fault was in force all the time. Nothing for faults whose
-    /// first proof holds until then.
+    /// Probes, just before the heal, whether a fault stayed active throughout. Returns no evidence
+    /// if the probe at injection is sufficient.
     fn verify_held<'a>(&'a self, _resolved: &'a Resolved, _now: &'a State) -> Work<'a, Vec<Proof>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    /// Shows whether a fault is gone that was just taken away. `None` if it is not gone yet and
-    /// [`Membership::sweep`] sees to it.
+    /// Probes whether a fault that was just healed is gone. Returns `None` if it is not gone yet
+    /// and [`Membership::sweep`] will remove it.
     fn verify_healed<'a>(&'a self, fault: &'a mut Transition<'_>) -> Work<'a, Option<Probe>>;
 
-    /// Shows whether all faults are gone that were taken away at once.
+    /// Probes whether the faults that were healed together are all gone.
     fn verify_all_healed<'a>(&'a self, _update: &'a mut Update) -> Work<'a, Vec<Proof>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    /// Looks for what is left of any fault when none should be, and names it.
+    /// Describes any fault that is still present although all faults should be healed.
     fn find_leftover(&self) -> Work<'_, Option<String>> {
         Box::pin(async { Ok(None) })
     }
 }
 
-/// An update of the world, and what was seen while it was applied.
+/// A change of the desired state, and the evidence collected while it was applied.
 #[derive(Default)]
 pub(super) struct Update {
-    /// What faults asked for before.
+    /// The desired state before the update.
     pub(super) before: State,
-    /// What faults ask for now.
+    /// The desired state after the update.
     pub(super) after: State,
-    /// What leads from one to the other.
+    /// The difference between `before` and `after`.
     pub(super) change: Change,
-    /// The change of the links, if there was one.
+    /// The link configuration that was applied, if the links changed.
     pub(super) links: Option<squall_nemeses::links::Applied>,
-    /// What shows, together with the change, that links are degraded in another way now.
+    /// Probe state set up before the link change, with which its effect is verified.
     pub(super) prepared: Prepared,
-    /// The clocks that were set.
+    /// The clock settings that were applied, by node.
     pub(super) clocks: BTreeMap<String, clock::Set>,
-    /// The disks that lose their power after the kills.
+    /// The disks whose power is cut once their nodes have been killed.
     pub(super) power_cuts: PowerCuts,
-    /// What was seen of every other part.
+    /// Probe evidence from all other mechanisms.
     pub(super) proofs: Vec<Proof>,
 }
 
-/// A fault that was just injected or taken away.
+/// A fault that was just injected or healed and is about to be verified.
 pub(super) struct Transition<'a> {
-    /// Its number in the schedule.
+    /// The fault's number in the schedule.
     pub(super) id: u64,
-    /// What it changes of the world.
     pub(super) part: Part,
-    /// What it came to.
+    /// The fault with its concrete targets.
     pub(super) resolved: &'a Resolved,
-    /// What its injection or heal changed.
+    /// The state change caused by the injection or heal.
     pub(super) update: Update,
-    /// Held, so that no other fault changes the world before this one is seen.
+    /// Lock on the active faults, so that no other fault changes the state before this one is
+    /// verified.
     pub(super) world: Option<MutexGuard<'a, World>>,
 }
 
 impl Transition<'_> {
-    /// Lets other faults go on. What is still to be seen of this one may take long.
+    /// Lets other faults proceed. Call it before a verification that may take long.
     pub(super) fn release_world(&mut self) {
         self.world = None;
     }
 
-    /// What the proofs of an injection come to.
+    /// Takes the collected evidence and combines it into the probe result of an injection.
     pub(super) fn injected(&mut self) -> Probe {
         Probe::of_injection(self.part, self.resolved, std::mem::take(&mut self.update.proofs))
     }
 
-    /// What the proofs of a heal come to. `reason` says why nothing is to be seen of a node.
+    /// Takes the collected evidence and combines it into the probe result of a heal. `reason`
+    /// explains why a node has no evidence.
     pub(super) fn healed(&mut self, reason: &str) -> Probe {
         Probe::of_heal(self.part, self.resolved, std::mem::take(&mut self.update.proofs), reason)
     }

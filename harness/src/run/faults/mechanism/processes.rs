@@ -1,5 +1,4 @@
-//! Nodes that are killed and started again, or stopped and continued, and what is seen of their
-//! processes.
+//! Kills, restarts, pauses and resumes node processes, and verifies each action.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,17 +13,16 @@ use crate::run::cluster::Cluster;
 use crate::run::faults::blocking;
 use crate::run::faults::probe::{Probe, Seen};
 
-/// How long a signal may take to be seen in `/proc`: idle it needs milliseconds, so this is
-/// patience with a loaded machine.
+/// Timeout for a signal's effect to show in `/proc`. It takes milliseconds on an idle machine; the
+/// rest allows for load.
 const SIGNAL_BOUND: Duration = Duration::from_secs(5);
-/// How long restarted nodes are asked for their incarnations. One may be held up by another fault;
-/// then its process alone is the proof.
+/// Time allowed for restarted nodes to report their incarnations. If another fault delays a node's
+/// response, its running process is accepted as evidence.
 const ANSWER_BOUND: Duration = Duration::from_secs(2);
-/// What is left of that to each of several nodes, however long the others took: some answers of a
-/// node that serves.
+/// Minimum time each node gets to respond, even if earlier nodes used up `RESPONSE_TIMEOUT`.
 const ANSWER_BOUND_LEAST: Duration = Duration::from_millis(200);
 
-/// Kills, starts, stops and continues nodes.
+/// Injects process faults: kills, restarts, pauses and resumes nodes.
 pub(super) struct Processes {
     cluster: Arc<Cluster>,
 }
@@ -44,8 +42,7 @@ impl Processes {
         };
         match blocking(move || Ok(act(init_pid, SIGNAL_BOUND)?)).await {
             Ok(paused) => Ok(Some(Proof::from(paused).on(node))),
-            // It ended by itself between the look and the signal: that is the watcher's finding,
-            // not ours.
+            // The node exited on its own before the signal arrived. The exit watcher reports that.
             Err(_) if !self.cluster.is_running(node) => Ok(None),
             Err(error) => Err(error),
         }
@@ -53,7 +50,8 @@ impl Processes {
 
     async fn pause(&self, node: &str) -> Result<Option<Proof>> {
         let disk = self.cluster.disk(node).cloned();
-        // A process that waits for its disk stops with the answer, before it can see it.
+        // A process blocked on disk I/O stops only once the request completes, but before it sees
+        // the result.
         let answer = move || {
             if let Some(disk) = disk {
                 disk.release();
@@ -94,7 +92,8 @@ impl Injector for Processes {
     fn verify_healed<'a>(&'a self, fault: &'a mut Transition<'_>) -> Work<'a, Option<Probe>> {
         Box::pin(async {
             if fault.part == Part::Motion {
-                // Nothing was continued: the node was killed meanwhile, or another pause holds it.
+                // No process was resumed: the node has been killed, or another fault still pauses
+                // it.
                 return Ok(Some(fault.healed("the node is no longer paused by this fault")));
             }
             Ok(Some(prove_returns(&self.cluster, fault).await))
@@ -132,8 +131,8 @@ fn holds_throughout(bound: Duration, mut condition: impl FnMut() -> Result<bool>
     Ok(false)
 }
 
-/// Kills a node, if it runs, and waits for its end. What its disk held of it is done if the power
-/// stays, and else never.
+/// Kills a node, if it is running, and waits for it to exit. Its pending disk requests are carried
+/// out if `power_stays`, and discarded otherwise.
 pub(in crate::run::faults) async fn kill(
     cluster: &Cluster,
     node: &str,
@@ -144,8 +143,8 @@ pub(in crate::run::faults) async fn kill(
     };
     cluster.expect_exit(node);
     let disk = cluster.disk(node).cloned();
-    // A process that waits for an answer of its disk dies only with the answer (fuse(4)), but then
-    // before it can see it.
+    // A process blocked on a FUSE request dies only once the request is answered (fuse(4)), but
+    // before it sees the reply.
     let answer = move || match disk {
         Some(disk) if power_stays => disk.release_killed(),
         Some(disk) => disk.turn_off(),
@@ -156,8 +155,8 @@ pub(in crate::run::faults) async fn kill(
     Ok(Some(Proof::from(killed).on(node)))
 }
 
-/// Shows that the processes of all nodes that a fault ended are back. An answer may take long, so
-/// the world is released.
+/// Verifies that all nodes killed by `fault` have restarted. Releases the lock on the active faults
+/// first, because nodes may be slow to respond.
 pub(super) async fn prove_returns(cluster: &Cluster, fault: &mut Transition<'_>) -> Probe {
     fault.release_world();
     let until = Instant::now() + ANSWER_BOUND;
@@ -169,7 +168,7 @@ pub(super) async fn prove_returns(cluster: &Cluster, fault: &mut Transition<'_>)
     Probe::of_all(seen)
 }
 
-/// Shows that a process is back. If the system counts its starts and answers, it says so itself.
+/// Verifies that a node has restarted, using its incarnation number if it reports one.
 async fn prove_return(cluster: &Cluster, node: &str, still_down: bool, until: Instant) -> Seen {
     if cluster.has_departed(node) {
         return Seen::nothing_of(node, true, "the node has left the cluster in the meantime");
@@ -177,9 +176,9 @@ async fn prove_return(cluster: &Cluster, node: &str, still_down: bool, until: In
     if still_down {
         return Seen::nothing_of(node, true, "another fault keeps the node down");
     }
-    // That its program runs again was seen when it was launched. It may be gone by now: by itself,
-    // which is a finding of its own, or by the next fault. What is left to ask is whether it is a
-    // new process, if the system can tell.
+    // The launch already confirmed that the program runs. It may have exited since, either on its
+    // own (reported separately) or through the next fault, so only check that the incarnation is
+    // new, if the system reports one.
     let bound = (until - Instant::now()).max(ANSWER_BOUND_LEAST);
     let status = cluster.ask_ready(node, bound).await;
     let incarnation = status.ok().and_then(|status| status.incarnation);

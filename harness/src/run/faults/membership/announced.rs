@@ -1,9 +1,8 @@
-//! Members that come and go where nodes are announced before they run: one step at a time, asked
-//! for again while the cluster says `not yet`.
+//! Membership changes for systems in which a node is added to the cluster before it starts.
 //!
-//! Main decision: patience. Such a cluster takes nobody in, and lets few go, until its members were
-//! together for some seconds; that is its way, and no finding. So a step that is refused for now is
-//! asked for again until the bound, and each node that came or went gives the next the whole bound.
+//! A change proceeds one step at a time. Such a cluster refuses additions and most removals until
+//! its membership has been stable for a few seconds. That is expected behaviour, so a temporarily
+//! refused step is retried until the timeout, which restarts after each successful step.
 
 use std::collections::BTreeSet;
 
@@ -21,21 +20,21 @@ use super::{Membership, Patience};
 use crate::run::faults::mechanism::processes::kill;
 use crate::systems::{Asked, Member};
 
-/// What came of a round of steps.
+/// Result of one attempt to advance a membership change.
 enum Round {
-    /// A leader shows the goal.
+    /// A leader reports the target membership.
     Reached(String),
-    /// Something was done.
+    /// One step succeeded.
     Done,
-    /// Nothing can be done now, and why; whether somebody is half in.
+    /// No step is possible at the moment. `has_learner` is set while a joining node is a learner.
     Stuck { why: String, under_way: bool },
-    /// It will never be done.
+    /// The leader refused the change permanently.
     Hopeless(String),
 }
 
 impl Membership {
-    /// Has some nodes come and others go, as `change` says. The first proof that is not as it
-    /// should be is the last one.
+    /// Adds and removes the nodes of `change`. If the cluster does not confirm the change, only
+    /// that failure is returned as evidence.
     ///
     /// # Errors
     /// If a process cannot be started or stopped.
@@ -80,14 +79,15 @@ impl Membership {
         Ok(proofs)
     }
 
-    /// From now on nothing may end it, but a fault. The world is held: one may be about to.
+    /// Records that `node` has joined, so that only a fault may terminate it from here on. Locks
+    /// the active faults, because one of them may be about to do so.
     async fn let_stay(&self, node: &str) {
         let world = self.world.lock().await;
         let trouble = world.desired().disks.get(node).cloned();
         self.cluster.has_entered(node, trouble.as_ref().is_some_and(Trouble::may_end_a_node));
     }
 
-    /// Until when a change is asked for whose last step was done at `since`.
+    /// Returns the retry deadline of a change whose last step succeeded at `since`.
     fn deadline(&self, patience: Patience, since: Instant) -> Instant {
         let moved = *self.moved.lock().expect("no holder of this lock panics");
         let system = self.cluster.system();
@@ -95,8 +95,8 @@ impl Membership {
         last.map_or(since + patience.bound, |last| last.max(since + patience.bound))
     }
 
-    /// Step by step, until a leader shows the goal or patience ends. While somebody is half in,
-    /// nobody else comes or goes.
+    /// Takes steps until a leader reports `goal` or the timeout expires. Blocks other membership
+    /// changes while a joining node is still a learner.
     async fn pursue(&self, goal: &Goal, patience: Patience) -> Result<(bool, String)> {
         let mut since = Instant::now();
         let mut turn: Option<MutexGuard<'_, ()>> = None;
@@ -131,7 +131,7 @@ impl Membership {
         }
     }
 
-    /// Tries what can be done, in order, until something is done.
+    /// Tries the possible steps in order until one succeeds.
     async fn take_a_step(&self, goal: &Goal) -> Result<Round> {
         let stuck = |why: String, under_way| Round::Stuck { why, under_way };
         let Some((leader, standing)) = self.newest_leader().await else {
@@ -190,7 +190,7 @@ impl Membership {
         let (cluster, system) = (&self.cluster, self.cluster.system());
         Ok(match step {
             Step::Announce(node) => {
-                // Who was taken out and did not notice would answer for who comes.
+                // A removed node that is still running would respond in place of the new member.
                 self.stop_gone(node).await?;
                 let asked = system
                     .change_members(leader, std::slice::from_ref(cluster.member(node)), &[])
@@ -212,8 +212,9 @@ impl Membership {
         })
     }
 
-    /// Starts a node that was announced, with nothing and among `members`, or else with what it
-    /// has. The world is held: a fault may be about to start or to kill it.
+    /// Starts an announced node: as a new incarnation in a cluster of `members` if given, otherwise
+    /// with its existing data. Locks the active faults, because one of them may be about to start
+    /// or kill the node.
     async fn start_entering(&self, node: &str, members: Option<Vec<Member>>) -> Result<Asked> {
         let world = self.world.lock().await;
         if world.desired().down.contains(node) {
@@ -222,7 +223,7 @@ impl Membership {
         if let Some(members) = members {
             kill(&self.cluster, node, true).await?;
             self.cluster.record(node, |node| node.begin_life(members));
-            // It is a new machine.
+            // A new incarnation stands for a new machine, so clear its scratch directory.
             crate::sandbox::scratch::empty(node)?;
         }
         if !self.cluster.is_running(node) {
@@ -231,8 +232,8 @@ impl Membership {
         Ok(Asked::Done)
     }
 
-    /// Asks for a removal, upon which the node may end at any time from now on, unless it is
-    /// certain that nothing came of it.
+    /// Requests the removal of `node`. From then on the node may exit at any time, unless the
+    /// request definitely had no effect.
     pub(super) async fn remove(&self, leader: &Member, node: &str) -> Asked {
         self.cluster.expect_departure(node, true);
         let asked = self

@@ -1,13 +1,13 @@
-//! Members that come and go, and leaders that hand over: what only the system itself can do.
+//! Membership changes and leadership transfers, which the system under test must carry out.
 //!
-//! The system may refuse, or not answer and do it all the same. So a change is asked for until a
-//! leader shows it, or until a bound, while other faults go on. What was not confirmed is asked for
-//! again when everything else is healed ([`Membership::sweep`]).
+//! The system may refuse a request, or apply it without responding. A request is therefore retried
+//! until a leader reports the change or a timeout expires, while other faults continue. Unconfirmed
+//! changes are retried after all other faults are healed ([`MembershipInjector::reconcile`]).
 //!
-//! - [`requests`]: one request, repeated until a leader shows that it holds
-//! - [`secession`]: one request to a leader that is cut off
-//! - [`spares`]: nodes that run before they join and after they left
-//! - [`announced`], [`steps`]: nodes that are announced before they run, step by step
+//! - [`requests`]: retries one request until a leader reports it as applied
+//! - [`secession`]: sends one request to a partitioned leader
+//! - [`spares`]: systems whose nodes start before they are added to the cluster
+//! - [`announced`], [`steps`]: systems whose nodes are added before they start
 
 mod announced;
 pub(crate) mod requests;
@@ -32,29 +32,30 @@ use super::probe::{Probe, Seen};
 use crate::run::cluster::Cluster;
 use crate::systems::Joining;
 
-/// Asks the system to change its members and its leader.
+/// Injects membership changes and leadership transfers through the system's own API.
 pub(super) struct Membership {
     cluster: Arc<Cluster>,
-    /// What all faults in force ask for: held while a node is started or stopped.
+    /// The active faults. Locked while a node is started or stopped.
     world: Arc<Mutex<World>>,
-    /// Whether the system hands its leadership over when it is asked to.
+    /// Whether the system supports leadership transfer.
     can_transfer: bool,
-    /// Healed faults whose nodes nobody confirmed to be out, or in again.
+    /// IDs of faults whose healing (removing or re-adding nodes) the system has not confirmed.
     lingering: std::sync::Mutex<BTreeSet<u64>>,
-    /// Spare nodes that were started, and that nobody has confirmed to be out again.
+    /// Spare nodes that were started and whose removal has not been confirmed.
     staying: std::sync::Mutex<BTreeSet<String>>,
-    /// Held while members change, where that must be one after the other.
+    /// Serialises membership changes in systems that allow only one at a time.
     turn: Mutex<()>,
-    /// When a member came or went last, there.
+    /// Time of the last successful step of a serialised membership change.
     moved: std::sync::Mutex<Option<Instant>>,
 }
 
-/// How long a change of the members is asked for.
+/// How long to keep retrying a membership change.
 #[derive(Debug, Clone, Copy)]
 struct Patience {
-    /// For each node that comes or goes.
+    /// Timeout for each node that joins or leaves.
     bound: Duration,
-    /// The end of the storm, for the last fault of its kind: some systems need longer then.
+    /// End of the fault phase. Set only for the last fault of a kind, for which some systems allow
+    /// more time.
     storm_end: Option<Instant>,
 }
 
@@ -73,7 +74,7 @@ impl Injector for Membership {
         "system".to_owned()
     }
 
-    /// Shows who was taken in or out, by whom, and that it serves or ended.
+    /// Combines the evidence for the membership change and for the affected nodes' state.
     fn verify_injected<'a>(&'a self, fault: &'a mut Transition<'_>) -> Work<'a, Probe> {
         Box::pin(async {
             if fault.update.proofs.len() < 2 {
@@ -84,8 +85,8 @@ impl Injector for Membership {
         })
     }
 
-    /// What is not confirmed is no failure of ours: a cluster that takes nobody in or out is not
-    /// alive, which the recovery shows.
+    /// An unconfirmed change is not a harness error: a cluster that cannot change its membership
+    /// has lost liveness, which the recovery phase detects.
     fn verify_healed<'a>(&'a self, fault: &'a mut Transition<'_>) -> Work<'a, Option<Probe>> {
         Box::pin(async {
             fault.release_world();
@@ -110,7 +111,6 @@ impl Injector for Membership {
 }
 
 impl Membership {
-    /// The members of a cluster whose faults ask for `world`.
     pub(super) fn new(
         cluster: &Arc<Cluster>,
         world: &Arc<Mutex<World>>,
@@ -127,8 +127,9 @@ impl Membership {
         })
     }
 
-    /// Asks for what only the system can do of a fault that was just applied. `storm_end` is set
-    /// for the last fault of its kind. `Some` says why the system did not confirm it.
+    /// Sends the membership and leadership requests of a fault that was just applied. Returns the
+    /// reason if the system did not confirm them. `fault_phase_end` is set only for the last fault
+    /// of its kind.
     pub(super) async fn request(
         &self,
         fault: &mut Transition<'_>,
@@ -137,7 +138,7 @@ impl Membership {
         if SystemRequest::of(&fault.update.change).is_empty() {
             return Ok(None);
         }
-        // An answer may take an election.
+        // The response may have to wait for an election.
         fault.release_world();
         let bound =
             match self.is_announced(&fault.update.change) || !fault.update.change.join.is_empty() {
@@ -153,8 +154,7 @@ impl Membership {
         Ok(None)
     }
 
-    /// Until when the last fault of its kind may wait for members that are away, if the system
-    /// gives it longer than other faults.
+    /// Returns the extended deadline for the last membership fault, if the system grants one.
     pub(super) fn last_deadline(&self, fault: &Fault, storm_end: Instant) -> Option<Instant> {
         let is_change =
             |needed: &Capability| matches!(needed, Capability::Membership | Capability::Grow);
@@ -165,13 +165,13 @@ impl Membership {
             .filter(|_| fault.info().needs.iter().any(is_change))
     }
 
-    /// Whether nodes come or go by this change, in a system to which they are announced.
+    /// Returns whether `change` adds or removes nodes in a [`JoinMode::Announced`] system.
     fn is_announced(&self, change: &Change) -> bool {
         self.cluster.system().joining() == Joining::Announced && Goal::of(change) != Goal::default()
     }
 
-    /// Asks for everything in `change` that only the system can do, and starts and stops nodes that
-    /// come and go around it. The first proof that is not as it should be is the last one.
+    /// Requests the membership and leadership parts of `change`, starting and stopping nodes as
+    /// needed. The returned evidence ends at the first step that failed.
     ///
     /// # Errors
     /// If a process cannot be started or stopped.
@@ -190,8 +190,8 @@ impl Membership {
         }
     }
 
-    /// Takes back what faults had asked the system for. What it does not do in time is the judge's
-    /// matter: its nodes will not be ready.
+    /// Reverts the membership changes of faults. A timeout is not an error here: the affected nodes
+    /// will not become ready, which the checker reports.
     ///
     /// # Errors
     /// If a process cannot be started or stopped.
@@ -199,15 +199,15 @@ impl Membership {
         self.change(change, HEAL_BOUND).await.map(drop)
     }
 
-    /// Takes every spare node out that is still a member, now that nothing else is wrong, and stops
-    /// it; and brings every member of the plan back that is out. Says what this showed, and which
-    /// faults are healed only now.
+    /// Restores the planned membership once all other faults are healed: removes and stops spare
+    /// nodes, and re-adds missing members. Returns the probe result and the IDs of the faults that
+    /// this finally healed.
     ///
     /// # Errors
     /// If a process cannot be started or stopped.
     pub(super) async fn sweep(&self) -> Result<(Probe, BTreeSet<u64>)> {
-        // Whoever was ever to join or to leave: a request that nobody answered may have been done
-        // later.
+        // Include every node that was ever asked to join or leave: an unanswered request may have
+        // taken effect later.
         let change = Change {
             leave: self.cluster.touched_spares(),
             add: self.cluster.touched_members(),
@@ -217,14 +217,14 @@ impl Membership {
             return Ok((Probe::of_proofs(true, Vec::new()), BTreeSet::new()));
         }
         let proofs = self.change(&change, HEAL_BOUND).await?;
-        // A cluster with a leader that does not let them go, or come, has not been healed.
+        // If the cluster has a leader and still refuses the change, healing has failed.
         let without_leader = |proof: &Proof| {
             proof.answered.as_ref().is_some_and(|answered| answered.said == NO_LEADER)
         };
         let ok = proofs.iter().all(|proof| proof.ok || without_leader(proof));
         if proofs.iter().all(|proof| proof.ok) {
-            // Nothing is wrong, and each of them serves through a majority: a request that nobody
-            // answered is done by now, or lost.
+            // No fault is active and every node serves through a majority, so any unanswered
+            // request has been applied or lost by now.
             change.add.iter().for_each(|node| self.cluster.settle(node));
         }
         if !ok {
@@ -236,7 +236,7 @@ impl Membership {
     }
 }
 
-/// Of a change who is to lead.
+/// Returns only the leadership transfer of `change`.
 fn leadership_of(change: &Change) -> Change {
     Change { transfer: change.transfer.clone(), ..Change::default() }
 }

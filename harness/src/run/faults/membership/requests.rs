@@ -1,8 +1,8 @@
-//! Requests to the system itself: hand the leadership over, take a member out, take one in.
+//! Requests to the system under test: transfer leadership, add members, remove members.
 //!
-//! Unlike a cut or a kill, a request may be refused. It may also stay without an answer and be done
-//! all the same. So a request is repeated until a leader shows that it holds, or until a bound; then the
-//! caller says so and undoes it when the fault's time is over.
+//! Unlike a partition or a kill, a request may be refused, or applied without a response. It is
+//! therefore retried until a leader reports it as applied or a timeout expires. After a timeout the
+//! caller reports the failure, and still reverts the request when the fault ends.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,40 +13,33 @@ use tokio::time::Instant;
 use super::Membership;
 use crate::systems::{Ask, Asked, Member, Standing};
 
-/// How long a request may take before the fault counts as skipped: a few elections.
+/// Time after which an unconfirmed request counts as a skipped fault; allows a few elections.
 pub(crate) const INJECT_BOUND: Duration = Duration::from_secs(2);
-/// How long a heal asks for: a healed cluster elects within a second, and a node that was away must
-/// catch up first.
+/// Timeout for a healing request. A healed cluster elects a leader within a second, but a returning
+/// node must catch up first.
 pub(crate) const HEAL_BOUND: Duration = Duration::from_secs(10);
 
-/// What is said where nobody can be asked.
+/// Failure message for a request that has no leader to go to.
 pub(crate) const NO_LEADER: &str = "no node reports itself as the leader";
 
-/// Between two requests.
 pub(crate) const PAUSE: Duration = Duration::from_millis(50);
 
-/// One request to the system.
+/// A membership or leadership request to the system under test.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum SystemRequest {
-    /// Some nodes are members, and others are no longer.
-    Members {
-        /// Who is to be one.
-        add: Vec<String>,
-        /// Who is to be none.
-        remove: Vec<String>,
-    },
-    /// This node leads.
+    /// Adds and removes members in one request.
+    Members { add: Vec<String>, remove: Vec<String> },
+    /// Transfers leadership to the named node.
     Lead(String),
 }
 
-/// Who is a member, as a leader shows it.
+/// Cluster membership as reported by a leader.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct MemberList<'a, T> {
-    /// Who votes.
     pub(crate) voters: &'a [T],
-    /// Who is a member and does not.
+    /// Non-voting members.
     pub(crate) learners: &'a [T],
-    /// Whether that may still be taken back, or is on the way to something else.
+    /// Whether this configuration is uncommitted or transitional.
     pub(crate) changing: bool,
 }
 
@@ -61,8 +54,8 @@ impl<T: AsRef<str>> MemberList<'_, T> {
 }
 
 impl SystemRequest {
-    /// All that only the system can do of a change, in order. Who comes and who goes is one
-    /// request: a system that can do both at once is never in between.
+    /// Returns the requests needed for `change`, in order. Additions and removals form a single
+    /// request, so that a system that supports both at once has no intermediate membership.
     pub(crate) fn of(change: &Change) -> Vec<SystemRequest> {
         let names = |one: &BTreeSet<String>, other: &BTreeSet<String>| {
             one.union(other).cloned().collect::<Vec<_>>()
@@ -74,7 +67,7 @@ impl SystemRequest {
         members.into_iter().chain(change.transfer.clone().map(SystemRequest::Lead)).collect()
     }
 
-    /// Whether a leader shows that it has come true, for good.
+    /// Returns whether the leader's view shows the request as applied and final.
     pub(crate) fn holds<T: AsRef<str>>(&self, leader: &str, list: &MemberList<'_, T>) -> bool {
         match self {
             SystemRequest::Members { add, remove } => {
@@ -87,7 +80,8 @@ impl SystemRequest {
         }
     }
 
-    /// What of it a leader does not show yet; asked for the rest as well, it would refuse all.
+    /// Returns the part of the request that is not yet applied. A leader would refuse the whole
+    /// request if it repeated an applied part.
     pub(crate) fn rest<T: AsRef<str>>(&self, list: &MemberList<'_, T>) -> SystemRequest {
         match self {
             SystemRequest::Members { add, remove } => SystemRequest::Members {
@@ -106,8 +100,7 @@ impl Standing {
 }
 
 impl Membership {
-    /// Asks for everything in `change` that only the system can do, each request for as long as
-    /// `bound`; nothing if there is nothing.
+    /// Sends each request needed for `change`, retrying each for up to `timeout`.
     pub(crate) async fn ask_system(&self, change: &Change, bound: Duration) -> Vec<Proof> {
         let mut proofs = Vec::new();
         for request in SystemRequest::of(change) {
@@ -173,8 +166,8 @@ impl Membership {
         }
     }
 
-    /// Of the nodes that take themselves for the leader the one with the newest term: an old leader
-    /// that is cut off may not know better.
+    /// Returns the self-declared leader with the highest term. A partitioned former leader may
+    /// still claim leadership.
     pub(crate) async fn newest_leader(&self) -> Option<(Member, Standing)> {
         let cluster = &self.cluster;
         let mut newest: Option<(Member, Standing)> = None;
@@ -192,7 +185,7 @@ impl Membership {
     }
 }
 
-/// The same, with names in the place of addresses.
+/// Replaces the member addresses in `status` with node names.
 fn with_names(standing: Standing, nodes: &[Member]) -> Standing {
     let name = |voter: String| {
         let found = nodes.iter().find(|node| node.address.to_string() == voter);
@@ -205,8 +198,8 @@ fn with_names(standing: Standing, nodes: &[Member]) -> Standing {
     }
 }
 
-/// Asks for the same change twice at once, as whoever loses patience does: the second must not
-/// begin before the first is decided.
+/// Sends the same request twice concurrently, like an impatient client. The system must not start
+/// the second change before the first is decided.
 async fn twice<'a>(ask: impl Fn() -> Ask<'a, Asked>) -> Asked {
     match tokio::join!(ask(), ask()) {
         (Asked::Done, _) | (_, Asked::Done) => Asked::Done,

@@ -1,8 +1,9 @@
-//! A change of the members that only a leader hears of which is cut off.
+//! The `secede` fault: asks a partitioned leader to remove the other members.
 //!
-//! A correct store never decides it there. It takes the change back when the node returns, or carries it
-//! out with a majority. A store that counts the new members too early, or keeps a change that was taken
-//! back, ends up as two clusters. The second mistake shows only when that node leads again.
+//! A correct store cannot commit the change during the partition. When the node returns, the store
+//! either rolls the change back or commits it with a majority. A store that uses the new
+//! configuration too early, or keeps a rolled-back one, splits into two clusters. The second bug
+//! shows only when the node becomes leader again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,23 +16,25 @@ use super::Membership;
 use super::requests::{INJECT_BOUND, SystemRequest};
 use crate::systems::{Asked, Joining, Member};
 
-/// A request that was sent to a leader behind its cut.
+/// A removal request that was sent to a partitioned leader.
 pub(in crate::run::faults) struct Secession {
     leader: String,
-    /// Whom it is to remove.
+    /// Members that the leader was asked to remove.
     others: BTreeSet<String>,
-    /// The request, which ends with this value.
+    /// The request's task, aborted when this value is dropped.
     request: JoinSet<Asked>,
 }
 
 impl Membership {
-    /// Asks `leader` once to remove the other members, without waiting: it steps down soon.
+    /// Asks `leader` once to remove the other members. Does not wait or retry, because the leader
+    /// will soon step down.
     pub(in crate::run::faults) fn secede(self: &Arc<Self>, leader: &str) -> Secession {
         let joining = self.cluster.system().joining();
         let n_at_once = if joining == Joining::Announced { 1 } else { usize::MAX };
         let others = self.cluster.members().iter().filter(|member| member.id != leader);
         let others: Vec<Member> = others.take(n_at_once).cloned().collect();
-        // The request may be carried out at any later time, so the end of the storm looks again.
+        // The request may take effect at any later time, so recheck these nodes after the fault
+        // phase.
         others.iter().for_each(|other| self.cluster.record(&other.id, |node| node.touch()));
         let names = others.iter().map(|other| other.id.clone()).collect();
         let (membership, asked) = (Arc::clone(self), self.cluster.member(leader).clone());
@@ -45,8 +48,8 @@ impl Membership {
         Secession { leader: leader.to_owned(), others: names, request }
     }
 
-    /// Adds members again that the request has removed, and makes the asked node the leader again.
-    /// Returns that node's answer, and whether it leads.
+    /// Re-adds the members that the request removed and transfers leadership back to the node that
+    /// received it. Returns a description of that node's response and whether it leads.
     ///
     /// # Errors
     /// If a process cannot be started or stopped.

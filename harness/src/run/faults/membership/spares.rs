@@ -1,7 +1,7 @@
-//! Nodes that run before they join the cluster and after they left it.
+//! Membership changes for systems in which a node starts before it is added to the cluster.
 //!
-//! A spare node runs only while a fault wants it to be a member, and until the cluster shows that
-//! it is none any more: a voter that is stopped is a node that is down.
+//! A spare node runs from when a fault adds it until the cluster confirms its removal. Stopping it
+//! earlier would leave the cluster with a voter that is down.
 
 use std::collections::BTreeSet;
 use std::sync::MutexGuard;
@@ -15,13 +15,11 @@ use super::Membership;
 use crate::run::faults::mechanism::processes::kill;
 use crate::systems::Member;
 
-/// How long a node that was taken out may take to end by itself, where such nodes do; then it is
-/// killed.
+/// Time a removed node gets to exit on its own before it is killed.
 const EXIT_BOUND: Duration = Duration::from_secs(2);
 
 impl Membership {
-    /// The spare nodes that a fault can take now: they do not run, no fault has to do with them,
-    /// and who never ran comes first.
+    /// Returns the stopped spare nodes that no fault is using, those that never ran first.
     pub(in crate::run::faults) fn free_spares(&self, now: &State) -> Vec<String> {
         let is_free = |spare: &&Member| {
             let claimed = [&now.joined, &now.down, &now.paused];
@@ -34,9 +32,9 @@ impl Membership {
         free
     }
 
-    /// A change without restarts of nodes that are to run no more, or run already: of spare ones,
-    /// and of members that are out and come back with nothing. A spare node that is to leave may still
-    /// vote, and the others may need it to let it go.
+    /// Removes from `change` the restarts of removed members, which rejoin without data, and of
+    /// spare nodes that are already running or no longer needed. A leaving spare is still
+    /// restarted: it may be a voter whom the others need to commit its removal.
     pub(in crate::run::faults) fn without_departed(
         &self,
         mut change: Change,
@@ -52,7 +50,7 @@ impl Membership {
         change
     }
 
-    /// Members that run before they are asked in, and after they are out.
+    /// Applies `change`, starting nodes before they are added and stopping them after removal.
     pub(super) async fn move_started(
         &self,
         change: &Change,
@@ -104,8 +102,7 @@ impl Membership {
         Answered { ok, said, duration_us: micros(began.elapsed()) }
     }
 
-    /// Sees the process of a node end that ran and is no member any more, and ends it if it does
-    /// not.
+    /// Waits for a removed node to exit, and kills it if it does not.
     pub(super) async fn see_gone(&self, node: &str) -> Result<Option<Proof>> {
         let began = Instant::now();
         if self.cluster.wait_gone(node, EXIT_BOUND).await.is_err() {
@@ -121,13 +118,13 @@ impl Membership {
         })))
     }
 
-    /// Ends the process of a node that is no member any more. `None` if it has none.
+    /// Kills a removed node. Returns `None` if the node is not running.
     pub(super) async fn stop_gone(&self, node: &str) -> Result<Option<Proof>> {
-        // No fault kills or starts it meanwhile.
+        // Keep faults from killing or starting the node meanwhile.
         let _world = self.world.lock().await;
         self.staying().remove(node);
         match kill(&self.cluster, node, true).await {
-            // It ended by itself between the look and the signal.
+            // The node exited on its own before the signal arrived.
             Err(_) if !self.cluster.is_running(node) => Ok(None),
             stopped => stopped,
         }

@@ -1,9 +1,9 @@
-//! What is to be done next so that some nodes are members and others are none, where nodes are
-//! announced before they run.
+//! Chooses the next step of a membership change, for systems in which a node is added to the
+//! cluster before it starts.
 //!
-//! Main decision: no course that is followed to its end, but a look at the cluster before every
-//! step. Whoever is asked may refuse, end or lose the leadership at any moment, and other faults
-//! come and go meanwhile; what was done is then in the list of the members, and nowhere else.
+//! Each step is derived from the cluster's current state rather than from a fixed sequence. The
+//! leader may refuse, exit or lose leadership at any time, and other faults start and end
+//! meanwhile, so only the member list reliably records progress.
 
 use std::collections::BTreeSet;
 
@@ -12,54 +12,52 @@ use squall_nemeses::Change;
 
 use super::requests::MemberList;
 
-/// Who is to be a member, and who is to be none.
+/// The nodes that a membership change adds and removes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Goal {
-    /// Who is to vote.
+    /// Nodes that must become voters.
     pub(super) enter: BTreeSet<String>,
-    /// Who is to be no member.
+    /// Nodes that must be removed.
     pub(super) leave: BTreeSet<String>,
 }
 
-/// What is known of a node beside the list of the members.
+/// The harness's knowledge of a node, in addition to the leader's member list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct NodeState {
-    /// Its process runs.
     pub(super) runs: bool,
-    /// What the list knows of it never ran.
+    /// The incarnation in the member list has never been started.
     pub(super) never_ran: bool,
-    /// It was started as a member, and never served since.
+    /// The node was started as a member and has not served a request yet.
     pub(super) never_served: bool,
-    /// Another fault keeps it down.
+    /// Another fault keeps the node down.
     pub(super) is_kept_down: bool,
 }
 
 impl NodeState {
-    /// Whether it ended before it was seen to serve, so that no fault is in charge of its return.
+    /// Returns whether the node exited before it ever served, so that no fault will restart it.
     pub(super) fn is_yet_to_run(self) -> bool {
         self.never_served && !self.runs
     }
 }
 
-/// One thing to do.
+/// One step of a membership change, with the node it applies to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Make it known as a member that learns. It must not run meanwhile.
+    /// Adds the node as a learner. The node must not be running.
     Announce(String),
-    /// Start it with nothing.
+    /// Starts the node without data.
     Start(String),
-    /// Start it again with what it has.
+    /// Restarts the node with its existing data.
     Resume(String),
-    /// Let it vote.
+    /// Promotes the learner to a voter.
     Promote(String),
-    /// Let it lead, so that who leads can go.
+    /// Transfers leadership to the node, so that the current leader can be removed.
     Lead(String),
-    /// Take it out.
+    /// Removes the node from the cluster.
     Remove(String),
 }
 
 impl Goal {
-    /// What a change asks for.
     pub(super) fn of(change: &Change) -> Goal {
         Goal {
             enter: change.add.union(&change.join).cloned().collect(),
@@ -67,22 +65,21 @@ impl Goal {
         }
     }
 
-    /// Whether a leader shows it.
     pub(super) fn is_reached<T: AsRef<str>>(&self, list: &MemberList<'_, T>) -> bool {
         self.enter.iter().all(|node| list.votes(node))
             && !self.leave.iter().any(|node| list.has(node))
     }
 
-    /// Whether somebody is half in: who is started must know all others, so that nobody else may
-    /// come or go.
+    /// Returns whether a joining node is still a learner. No other node may join or leave then,
+    /// because the learner must be started with the complete member list.
     pub(super) fn is_under_way<T: AsRef<str>>(&self, list: &MemberList<'_, T>) -> bool {
         self.enter.iter().any(|node| list.has(node) && !list.votes(node))
     }
 
-    /// What can be done next, in the order in which it is to be tried: who comes before who goes,
-    /// so that the members are never fewer than they must. But a cluster with a dead member may
-    /// refuse newcomers until that is out, and then the next in order is tried. While somebody
-    /// learns nobody else moves.
+    /// Returns the possible next steps in the order to try them. Additions come first, so that the
+    /// cluster never shrinks more than necessary; removals follow, because a cluster may refuse
+    /// additions until a dead member is removed. While a joining node is a learner, only its steps
+    /// are returned.
     pub(super) fn steps<T: AsRef<str>>(
         &self,
         leader: &str,
@@ -100,7 +97,8 @@ impl Goal {
         }
         let entering = self.enter.iter().filter_map(|node| entry_of(node, list, look(node)));
         let mut leaving: Vec<&String> = self.leave.iter().filter(|node| list.has(node)).collect();
-        // The dead first, who leads last: each removal is then decided by those that stay.
+        // Remove dead nodes first and the leader last, so that the remaining nodes commit each
+        // removal.
         leaving.light_sort_by_key(|node| (node.as_str() == leader, look(node).runs));
         entering.chain(leaving.into_iter().map(|node| removal_of(node, leader, list))).collect()
     }
@@ -110,20 +108,20 @@ fn entry_of<T: AsRef<str>>(node: &str, list: &MemberList<'_, T>, look: NodeState
     let node_is = |step: fn(String) -> Step| Some(step(node.to_owned()));
     match (list.votes(node), list.has(node)) {
         (true, _) if look.is_yet_to_run() && !look.is_kept_down => node_is(Step::Resume),
-        // Whether it runs is up to other faults.
+        // Other faults decide whether a voter runs.
         (true, _) => None,
         (false, _) if look.is_kept_down => None,
         (false, false) => node_is(Step::Announce),
         (false, true) if look.never_ran => node_is(Step::Start),
         (false, true) if look.runs => node_is(Step::Promote),
-        // It ended while it learned. Its folder may be anything, so another one comes in its place.
+        // The learner exited and its data directory is in an unknown state, so replace it.
         (false, true) => node_is(Step::Remove),
     }
 }
 
-/// Of two members the one that leads is not taken out: the other would have to be told that it is
-/// alone by one that is about to go, and without that waits for its vote forever (Ongaro 2014,
-/// section 4.2.2).
+/// Returns the step that removes `node`. The leader of a two-node cluster transfers leadership
+/// first: otherwise the other node might never learn of the removal and would wait for the leader's
+/// vote forever (Ongaro 2014, section 4.2.2).
 fn removal_of<T: AsRef<str>>(node: &str, leader: &str, list: &MemberList<'_, T>) -> Step {
     let other = list.voters.iter().map(AsRef::as_ref).find(|voter| *voter != node);
     match other {

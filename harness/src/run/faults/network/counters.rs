@@ -1,10 +1,10 @@
-//! What the kernel counts for each node.
+//! Reads the kernel's network counters in a node's namespace.
 
 use squall_nemeses::netns;
 
 use crate::sandbox::Address;
 
-/// TCP segments that a node sent again.
+/// Returns the number of TCP segments that `node` has retransmitted.
 pub(super) fn retransmits(node: &Address) -> Option<u64> {
     let namespace = netns::open(&node.namespace).ok()?;
     let table =
@@ -14,8 +14,8 @@ pub(super) fn retransmits(node: &Address) -> Option<u64> {
     column(&table, "Tcp:", "RetransSegs")
 }
 
-/// A figure of `/proc/net/snmp`: a line of names and a line of numbers, both beginning with the
-/// protocol (proc(5)).
+/// Parses one counter from `/proc/net/snmp`, which has a line of names and a line of values for
+/// each protocol (proc(5)).
 fn column(table: &str, protocol: &str, name: &str) -> Option<u64> {
     let mut lines = table.lines().filter(|line| line.starts_with(protocol));
     let (names, numbers) = (lines.next()?, lines.next()?);

@@ -1,15 +1,15 @@
-//! Where nodes write, sync, rename and remove files, and where they were crashed already.
+//! Chooses the file operations (write, sync, rename, remove) at which nodes are crashed.
 //!
-//! No two runs do the same thing as the same of all their calls. So a point is an act, what the file is
-//! for, the node's role, and, shortly after an event, that event and a count since it. All points are
-//! learned while the run goes on.
+//! Call sequences differ between runs, so a crash point is identified by its site (the operation
+//! and the file name pattern), the node's role and, shortly after an event such as an election,
+//! that event and the number of operations since. Points are discovered during the run.
 //!
-//! Points after an event are rare and over in a moment, so a crash that waits takes an untried one at
-//! once. Every other crash leaves the store time to serve again, and takes the usual point that was
-//! tried least often: only a store that serves has something to lose.
+//! Points that follow an event are rare and brief, so a pending crash takes the least tried one at
+//! once. At least every second crash first lets the store serve again, because only a serving store
+//! has data to lose, and takes the least tried common point.
 //!
-//! One call has many rare points, and a short run has few crashes. So a call that was hit already waits
-//! until the other calls of the store's usual work were hit, too.
+//! One site has many rare points and a short run has few crashes, so a site is not reused until all
+//! other common sites have been tried.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,47 +19,47 @@ use std::time::Duration;
 use squall_nemeses::disk::Act;
 use tokio::time::Instant;
 
-/// For how long an event is what a node goes through.
+/// How long a phase lasts after the event that starts it.
 const EVENT_LASTS: Duration = Duration::from_millis(1_000);
 
-/// So many acts of one kind after an event are points of their own.
+/// Number of operations per site in a phase that count as distinct crash points.
 const COUNTED: u32 = 3;
 
-/// How long after a crash the store is left alone, but for points after an event.
+/// Time after a crash in which the store may recover; only rare points are taken meanwhile.
 const SERVES_AFTER: Duration = Duration::from_millis(2_500);
 
-/// How long a crash waits for a rarer point than those that come.
+/// How long a pending crash waits for a better point than those that occur.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// A point that was not seen for so long is not waited for.
+/// A pending crash does not wait for a point that has not occurred within this time.
 const COMES_WITHIN: Duration = Duration::from_millis(1_000);
 
-/// A call that was seen so often belongs to the store's usual work.
+/// Number of occurrences from which a site counts as common.
 const USUAL_FROM: u64 = 20;
 
-/// What a node is going through.
+/// An event whose aftermath has crash points of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
-    /// It came back after a crash.
+    /// The node restarted after a crash.
     Return,
-    /// Another node leads.
+    /// The leader changed.
     Election,
-    /// The members change.
+    /// A membership change was requested.
     Members,
-    /// It has renamed or removed a file, as snapshots and compactions do.
+    /// The node renamed or removed a file, as snapshots and compactions do.
     Compaction,
 }
 
-/// A moment in the life of a node that comes again in other runs.
+/// A point in a node's file operations that can be recognised across runs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Point {
-    /// The act and the file: `sync of wal/#`.
+    /// The operation and the file name pattern, such as `sync of wal/#`.
     site: String,
-    /// Whether the node leads, if anybody is known to.
+    /// Whether the node is the leader; `None` while no leader is known.
     leads: Option<bool>,
-    /// The event, and which act of this site it is since then.
+    /// The current phase, and the ordinal of this operation at its site within the phase.
     after: Option<(Phase, u32)>,
-    /// Whether it renames or removes, which is an event of its own.
+    /// Whether the operation is a rename or removal, which starts a compaction phase.
     changes_names: bool,
 }
 
@@ -84,22 +84,22 @@ impl fmt::Display for Point {
     }
 }
 
-/// What is known of all points.
+/// Tracks the crash points observed so far and decides which one to take next.
 #[derive(Debug, Default)]
 pub(super) struct Points {
     tallies: BTreeMap<Point, Tally>,
-    /// The same by site alone.
+    /// Counts aggregated by site.
     sites: BTreeMap<String, Tally>,
     nodes: BTreeMap<String, Node>,
-    /// Who led last. Not everybody is asked all the time, so it leads until somebody else does.
+    /// The last known leader. Nodes are not polled continuously, so it stays until replaced.
     leader: Option<String>,
-    /// Since when a crash waits.
+    /// Time at which the latest crash started waiting for a point.
     armed: Option<Instant>,
-    /// When the last crash was, and whether it came before the store served again.
+    /// Time of the last crash, and whether it fell within the previous crash's recovery time.
     last_crash: Option<(Instant, bool)>,
-    /// When a crashed node last came back.
+    /// Time at which a crashed node last restarted.
     returned: Option<Instant>,
-    /// When a node last did something that is not a part of its return.
+    /// Time of the last file operation that was not part of a restart.
     served: Option<Instant>,
 }
 
@@ -118,11 +118,11 @@ impl Tally {
 
 #[derive(Debug, Default)]
 struct Node {
-    /// Its last event, and when that was.
+    /// The node's latest phase and its start time.
     event: Option<(Phase, Instant)>,
-    /// The acts since then, by site.
+    /// File operations in that phase, by site.
     counts: BTreeMap<String, u32>,
-    /// Whether its next act is the first after a crash.
+    /// Whether the node's next file operation is its first after a crash.
     is_crashed: bool,
 }
 
@@ -138,18 +138,18 @@ impl Node {
 }
 
 impl Points {
-    /// A crash waits from now on.
+    /// Records that a crash starts waiting for a point.
     pub(super) fn arm(&mut self, now: Instant) {
         self.armed = Some(now);
     }
 
-    /// All nodes go through something from now on.
+    /// Starts `phase` on all nodes.
     pub(super) fn begin_for_all(&mut self, now: Instant, phase: Phase) {
         self.nodes.values_mut().for_each(|node| node.begin(now, phase));
     }
 
-    /// Takes in that a node is about to do something to a file, and names the point. `leader` is the only
-    /// one that is known to lead.
+    /// Records that a node is about to perform a file operation, and returns its crash point.
+    /// `leader` is set if exactly one node is known to be the leader.
     pub(super) fn see(
         &mut self,
         now: Instant,
@@ -158,7 +158,7 @@ impl Points {
     ) -> Point {
         if leader.is_some() && leader != self.leader.as_deref() {
             match self.leader {
-                // What was seen before has no roles, and never comes again.
+                // Points recorded before the first leader was known have no role and cannot recur.
                 None => self.tallies.clear(),
                 Some(_) => self.begin_for_all(now, Phase::Election),
             }
@@ -181,7 +181,7 @@ impl Points {
             *count += 1;
             (*count <= COUNTED).then_some((phase, *count))
         });
-        // A node that returns tidies up, which is a part of its return.
+        // Renames and removals during a restart are clean-up, not compaction.
         if node.phase(now) != Some(Phase::Return) {
             self.served = Some(now);
             if changes_names {
@@ -195,7 +195,7 @@ impl Points {
         point
     }
 
-    /// Whether a crash that waits takes this point.
+    /// Returns whether a pending crash should happen at `point`.
     pub(super) fn is_due(&self, now: Instant, point: &Point) -> bool {
         let (Some(armed), Some(own)) = (self.armed, self.tallies.get(point)) else { return false };
         let is_in_turn = self.is_in_turn(&point.site);
@@ -206,10 +206,11 @@ impl Points {
             }
         }
         let serves = self.last_crash.map_or(armed, |(at, _)| armed.max(at + SERVES_AFTER));
-        // Patience is not used up while a slow node starts.
+        // Time that a slow node spends starting does not count as waiting.
         let serves = self.returned.map_or(serves, |at| serves.max(at));
         let Some(waited) = now.checked_duration_since(serves) else { return false };
-        // Only what still comes is waited for. A store that renames with each write has no usual points.
+        // Wait only for points that still occur. A store that renames on every write has no common
+        // points.
         let comes = |tally: &Tally| tally.seen_at.is_some_and(|at| now - at < COMES_WITHIN);
         let coming = || self.tallies.iter().filter(|(_, tally)| comes(tally));
         let first = coming().map(|(it, tally)| (it.is_rare(), tally.n_tried, tally.n_seen)).min();
@@ -221,7 +222,7 @@ impl Points {
         }
     }
 
-    /// Whether a site was never hit, or all were that the store used when it last served.
+    /// Returns whether `site` is untried, or all common sites in recent use have been tried.
     fn is_in_turn(&self, site: &str) -> bool {
         let Some(served) = self.served else { return true };
         let is_left_out = |tally: &Tally| {
@@ -232,14 +233,13 @@ impl Points {
             || !self.sites.values().any(is_left_out)
     }
 
-    /// Whether a crash may come before the store serves again: not twice in a row. But unlike other events,
-    /// a change of the members does not come again with the next crash.
+    /// Returns whether a crash may happen before the store has recovered. That is not allowed twice
+    /// in a row, except after a membership change, which the next crash will not repeat.
     fn may_hurry(&self, now: Instant, point: &Point) -> bool {
         let Some((at, was_hurried)) = self.last_crash else { return true };
         !was_hurried || (matches!(point.after, Some((Phase::Members, _))) && now - at > EVENT_LASTS)
     }
 
-    /// A crash took this point of a node.
     pub(super) fn crash_at(&mut self, now: Instant, node: &str, point: &Point) {
         self.tallies.entry(point.clone()).or_default().n_tried += 1;
         self.sites.entry(point.site.clone()).or_default().n_tried += 1;
@@ -249,8 +249,8 @@ impl Points {
     }
 }
 
-/// What a file is for: its path without the numbers that count its kind. `member/wal/0001-00f2.wal` is
-/// `member/wal/#.wal`.
+/// Returns `file` with every word that contains a digit replaced by `#`. For example,
+/// `member/wal/0001-00f2.wal` becomes `member/wal/#.wal`.
 fn purpose(file: &Path) -> String {
     let text = file.to_string_lossy();
     match &*text {
@@ -271,7 +271,7 @@ fn purpose(file: &Path) -> String {
         purpose.push(letter);
     }
     purpose.pop();
-    // Several numbers are one name.
+    // Collapse adjacent numbers into one.
     while let Some(shorter) =
         ["#-#", "#_#", "#.#"].iter().find(|numbers| purpose.contains(**numbers))
     {
@@ -295,11 +295,11 @@ mod tests {
         assert_eq!([of("log"), of("."), of("")], ["log", "the data directory", "the whole disk"]);
     }
 
-    /// Points, and a clock in milliseconds.
+    /// A selector and the origin of a millisecond clock.
     struct Scene(Points, Instant);
 
     impl Scene {
-        /// A leader has synced its log for two seconds.
+        /// Returns a fixture in which a leader has been syncing its log for two seconds.
         fn busy() -> Scene {
             let mut scene = Scene(Points::default(), Instant::now());
             for ms in (0..2_000).step_by(50) {
@@ -359,8 +359,8 @@ mod tests {
         assert!(scene.is_due(6_200, &often), "it never comes");
     }
 
-    /// The sites of the first `n_crashes` of a store that renames with each write. It is down for
-    /// `down_ms` after each, and the next crash waits from `armed_ms` after the last one.
+    /// Returns the sites of the first `n_crashes` in a store that renames on every write. After
+    /// each crash the store is down for `down_ms`, and the next crash is armed after `armed_ms`.
     fn crashed_sites(n_crashes: usize, down_ms: u64, armed_ms: u64) -> BTreeSet<String> {
         let mut scene = Scene(Points::default(), Instant::now());
         let acts =

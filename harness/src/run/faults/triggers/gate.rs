@@ -1,13 +1,12 @@
-//! The gates behind the nodes' traces: every line is seen when it is written, and its node waits
-//! for our answer.
+//! Trace gates: a node sends each batch of trace lines over a socket and blocks until the harness
+//! acknowledges it.
 //!
-//! A node of ours hands its trace over before its log goes to the disk and before any byte leaves
-//! it, so whoever keeps it at its gate keeps it at that very event: elected and nobody told,
-//! appended and nothing synced. Only the schedule's triggers want this; without one no node has a
-//! gate.
+//! Squall's own nodes send their trace before writing their log or sending any message. Delaying
+//! the acknowledgement therefore holds a node exactly at an event: elected but not yet announced,
+//! or appended but not yet synced. Nodes have a gate only if the schedule has triggers.
 //!
-//! The protocol is that of `node/src/driver/gate.rs`: a length of four bytes and the lines,
-//! answered by one byte.
+//! The protocol is that of `node/src/driver/gate.rs`: a four-byte length and the lines,
+//! acknowledged by one byte.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -31,21 +30,20 @@ use crate::plan::schedule::packet::Packet;
 use crate::plan::schedule::when::{Seen, When};
 use crate::tasks;
 
-/// The socket's name in a node's folder, which is where a node runs: a path of any length fits in
-/// no address of a socket.
+/// Name of the gate socket, relative to the node's working directory. An absolute path might not
+/// fit in a socket address.
 pub(crate) const GATE: &str = "gate";
 
-/// How long a node is kept at most: a fault that takes longer than this to be injected has the node
-/// back.
+/// Longest time a node is held. If injecting the fault takes longer, the node continues.
 pub(crate) const HOLD_BOUND: Duration = Duration::from_secs(5);
-/// Lines of one turn that are taken in: a turn has 64 messages at most, with some entries each.
+/// Largest accepted batch. A node handles at most 64 messages per batch, each with a few entries.
 const BATCH_BYTES_MAX: u32 = 64 << 20;
 
-/// What stands in the lines that are read, and hardly in others.
+/// Substrings that cheaply select the trace lines worth parsing.
 pub(super) const KINDS: [&str; 3] =
     [r#""kind":"role""#, r#""kind":"append""#, r#""kind":"assign""#];
 
-/// Whoever waits for an event, and what is known of the nodes.
+/// Matches node, disk and packet events against the triggers that wait for them.
 #[derive(Debug, Default)]
 pub(crate) struct Watch {
     state: Mutex<State>,
@@ -55,7 +53,6 @@ pub(crate) struct Watch {
 struct State {
     waiting: Vec<Waiting>,
     leaders: BTreeSet<String>,
-    /// Where nodes write, sync and rename their files.
     points: Points,
 }
 
@@ -68,9 +65,10 @@ impl State {
         }
     }
 
-    /// Counts an event for all who wait for it, and takes out who waited for this one.
+    /// Counts an event for each matching trigger, up to the first that it fires, which is removed
+    /// and returned.
     fn next_due(&mut self, fits: impl Fn(&When, &BTreeSet<String>) -> bool) -> Option<Waiting> {
-        // Who was to be told and is gone waits no more.
+        // Drop triggers whose receiver is gone.
         self.waiting.retain(|waiting| !waiting.tell.is_closed());
         let leaders = &self.leaders;
         let due = self.waiting.iter_mut().position(|waiting| {
@@ -90,7 +88,7 @@ struct Waiting {
 }
 
 impl Waiting {
-    /// Tells that it came; what was told keeps it until the returned value is told or dropped.
+    /// Fires the trigger. The node or packet must be held until the returned receiver completes.
     fn keep(
         self,
         node: &str,
@@ -100,7 +98,7 @@ impl Waiting {
         self.tell_of(node, leaders, packet, None)
     }
 
-    /// The same at a crash point.
+    /// Like `fire`, for a file operation that may be a crash point.
     fn keep_at(
         self,
         node: &str,
@@ -120,7 +118,7 @@ impl Waiting {
         let (release, released) = oneshot::channel();
         let leader = match leaders.contains(node) {
             true => Some(node.to_owned()),
-            // An old leader may not know yet that there is another one.
+            // A deposed leader may still claim leadership, so trust only a sole claimant.
             false => leaders.first().filter(|_| leaders.len() == 1).cloned(),
         };
         let (node, since) = (node.to_owned(), Instant::now());
@@ -129,44 +127,42 @@ impl Waiting {
     }
 }
 
-/// A node that waits at its gate, or a packet before its link, for as long as this value lives, or
-/// for [`HOLD_BOUND`].
+/// Holds a node at its gate, or a packet before its link, until dropped or for at most
+/// [`HOLD_TIMEOUT`].
 #[derive(Debug)]
 pub(crate) struct Kept {
-    /// Which node, or whose packet.
+    /// The held node, or the node to which the held packet is attributed.
     pub(crate) node: String,
-    /// Who leads: itself, or the only other one that does.
+    /// The leader: this node if it claims to be one, or else the only node that does.
     pub(crate) leader: Option<String>,
-    /// When it came there.
+    /// Time at which the hold began.
     pub(crate) since: Instant,
-    /// The packet, if it is one.
     pub(crate) packet: Option<KeptPacket>,
-    /// The point, if a crash waited for one.
+    /// Description of the crash point, if the trigger was one.
     pub(crate) point: Option<String>,
-    /// Its end lets the node or the packet go on.
+    /// Dropping this sender releases the node or packet.
     release: oneshot::Sender<()>,
 }
 
-/// A packet before its link.
+/// A packet that is held before it enters its link.
 #[derive(Debug)]
 pub(crate) struct KeptPacket {
-    /// What the receipt says of it.
+    /// Description of the packet for the fault's receipt.
     pub(crate) said: HeldPacket,
-    /// What becomes of it when it goes on.
+    /// Receives the packet's fate after its release.
     fate: oneshot::Receiver<Released>,
 }
 
-/// What lets a packet go on: when the first is told or dropped; the second is to be told what
-/// became of it.
+/// The switch's side of a packet hold: the release signal, and a sender for the packet's fate.
 pub(crate) type Hold = (oneshot::Receiver<()>, oneshot::Sender<Released>);
 
 impl Kept {
-    /// Whether the node or the packet still waits.
+    /// Returns whether the node or packet has not yet been released by a timeout.
     pub(crate) fn is_held(&self) -> bool {
         !self.release.is_closed()
     }
 
-    /// Lets it go on; says what became of the packet, if it was one.
+    /// Releases the node or packet. Returns the packet's fate, if it was a packet.
     pub(crate) async fn let_go(self) -> Option<Released> {
         drop(self.release);
         let fate = self.packet?.fate;
@@ -175,7 +171,7 @@ impl Kept {
 }
 
 impl Watch {
-    /// Waits for an event from now on.
+    /// Registers a trigger for the next event that matches `when`.
     pub(crate) fn wait_for(&self, when: &When) -> oneshot::Receiver<Kept> {
         let (tell, told) = oneshot::channel();
         let mut state = self.lock();
@@ -186,25 +182,25 @@ impl Watch {
         told
     }
 
-    /// Takes it from who asked the nodes that these lead: for systems whose traces do not tell.
+    /// Sets the leaders found by polling, for systems whose traces do not report them.
     pub(crate) fn set_leaders(&self, leaders: BTreeSet<String>) {
         self.lock().leaders = leaders;
     }
 
-    /// Whether anybody waits for an event.
+    /// Returns whether any trigger is waiting for an event.
     pub(crate) fn is_awaited(&self) -> bool {
         let mut state = self.lock();
         state.waiting.retain(|waiting| !waiting.tell.is_closed());
         !state.waiting.is_empty()
     }
 
-    /// A node tells of what happened while nobody waited.
+    /// Records a node's event without firing triggers.
     fn note(&self, node: &str, seen: Seen) {
         self.lock().note(node, seen);
     }
 
-    /// A node tells of what happened; whoever waited for it gets the node to keep until the
-    /// returned value is told or dropped.
+    /// Handles a node's event. If it fires a trigger, the caller must hold the node until the
+    /// returned receiver completes.
     pub(crate) fn saw(&self, node: &str, seen: Seen) -> Option<oneshot::Receiver<()>> {
         let mut state = self.lock();
         state.note(node, seen);
@@ -213,8 +209,7 @@ impl Watch {
         waiting.keep(node, &state.leaders, None)
     }
 
-    /// A node is about to write, sync, rename or remove a file. If a fault waits for that, the node is
-    /// held, as [`Watch::saw`] says.
+    /// Handles an imminent write, sync, rename or removal, like [`TriggerWatcher::on_node_event`].
     pub(crate) fn saw_act(
         &self,
         node: &str,
@@ -237,12 +232,12 @@ impl Watch {
         waiting.keep_at(node, &state.leaders, is_crash.then(|| point.to_string()))
     }
 
-    /// The system is asked to change its members.
+    /// Starts the crash point phase that follows a membership change request.
     pub(crate) fn note_change_of_members(&self) {
         self.lock().points.begin_for_all(Instant::now(), Phase::Members);
     }
 
-    /// The switch tells of a packet; whoever waited for it gets it to keep, as [`Watch::saw`] says.
+    /// Handles a packet reported by the switch, like [`TriggerWatcher::on_node_event`].
     pub(crate) fn saw_packet(&self, packet: &Packet<'_>) -> Option<Hold> {
         let mut state = self.lock();
         let node = packet.node();
@@ -262,10 +257,10 @@ impl Watch {
     }
 }
 
-/// Opens the gate of a node in its folder. The tasks end with the runtime.
+/// Listens on the gate socket in a node's directory. The tasks end with the runtime.
 ///
 /// # Errors
-/// If the socket cannot be made.
+/// If the socket cannot be created.
 pub(crate) fn open(node: &str, folder: &Path, watch: &Arc<Watch>) -> Result<()> {
     let opened = File::open(folder).with_context(|| format!("cannot open {}", folder.display()))?;
     let path = format!("/proc/self/fd/{}/{GATE}", opened.as_raw_fd());
@@ -277,7 +272,7 @@ pub(crate) fn open(node: &str, folder: &Path, watch: &Arc<Watch>) -> Result<()> 
     })?;
     let (node, watch) = (node.to_owned(), Arc::clone(watch));
     tasks::spawn(async move {
-        // One life of the node after another.
+        // Each incarnation of the node opens a new connection.
         while let Ok((stream, _)) = listener.accept().await {
             watch.lock().leaders.remove(&node);
             tasks::spawn(keep_gate(node.clone(), stream, Arc::clone(&watch)));
@@ -286,18 +281,18 @@ pub(crate) fn open(node: &str, folder: &Path, watch: &Arc<Watch>) -> Result<()> 
     Ok(())
 }
 
-/// Answers batch by batch, until the node ends.
+/// Reads and acknowledges batches of trace lines until the node exits.
 async fn keep_gate(node: String, mut stream: UnixStream, watch: Arc<Watch>) {
     let mut lines = Vec::new();
     while let Ok(length) = stream.read_u32().await {
         if length > BATCH_BYTES_MAX {
-            return; // not of our nodes: a gate that is gone keeps nobody
+            return; // not one of Squall's nodes; closing the gate lets it continue
         }
         lines.resize(length as usize, 0);
         if stream.read_exact(&mut lines).await.is_err() {
             return;
         }
-        // While nobody waits, the node need not wait for our reading.
+        // With no pending trigger, acknowledge before parsing so that the node does not wait.
         let is_awaited = watch.is_awaited();
         if !is_awaited && stream.write_all(&[1]).await.is_err() {
             return;
@@ -306,7 +301,7 @@ async fn keep_gate(node: String, mut stream: UnixStream, watch: Arc<Watch>) {
             if !is_awaited {
                 watch.note(&node, seen);
             } else if let Some(released) = watch.saw(&node, seen) {
-                // However it ends, the node goes on.
+                // The node continues after either a release or the timeout.
                 let _ = tokio::time::timeout(HOLD_BOUND, released).await;
             }
         }
@@ -316,15 +311,14 @@ async fn keep_gate(node: String, mut stream: UnixStream, watch: Arc<Watch>) {
     }
 }
 
-/// What the lines of a batch say that anybody waits for. Most lines tell of messages: those are not
-/// read.
+/// Parses the trigger events in a batch, skipping other lines (mostly messages) unparsed.
 fn read_lines(lines: &[u8]) -> impl Iterator<Item = Seen> {
     let text = std::str::from_utf8(lines).unwrap_or_default();
     let may_tell = |line: &&str| KINDS.iter().any(|kind| line.contains(kind));
     text.lines().filter(may_tell).filter_map(|line| read_line(line.as_bytes()))
 }
 
-/// What a line says that anybody waits for.
+/// Parses a trace line as a trigger event, if it is one.
 pub(super) fn read_line(line: &[u8]) -> Option<Seen> {
     #[derive(Deserialize)]
     struct Line<'a> {

@@ -1,7 +1,6 @@
-//! Packets that faults wait for: the switch asks before each whether it is to hold it, and does
-//! until the fault is applied.
+//! Packet triggers: the switch holds a matching packet until the fault is applied.
 //!
-//! The counterpart of `held_fsync.rs` for what goes from one to another, whatever the program.
+//! This is the counterpart of `held_fsync.rs` for network traffic, and works with any system.
 
 use std::sync::{Arc, Weak};
 
@@ -14,11 +13,11 @@ use crate::plan::schedule::packet::Packet;
 use crate::run::faults::network::Network;
 use crate::tasks;
 
-/// Lets whoever waits know of every packet with a payload, before it enters its link. To be called
-/// on the runtime, whose tasks let the packets go.
+/// Reports each packet with a payload to `events` before it enters its link. Must be called on the
+/// Tokio runtime, whose tasks release the held packets.
 ///
 /// # Errors
-/// If the network is no switch.
+/// If the run does not use the switch network.
 pub(crate) fn watch(network: &Arc<Network>, events: &Arc<Watch>) -> Result<()> {
     let (events, runtime, held_by) =
         (Arc::clone(events), Handle::current(), Arc::downgrade(network));
@@ -35,13 +34,13 @@ pub(crate) fn watch(network: &Arc<Network>, events: &Arc<Watch>) -> Result<()> {
     })
 }
 
-/// Lets packet `number` go when it may, and tells what became of it.
+/// Releases packet `number` when signalled, and reports its fate.
 async fn let_go((released, tell): Hold, network: Weak<Network>, number: u64) {
-    // However it ends, the packet goes on.
+    // The packet continues after either a release or the timeout.
     let _ = tokio::time::timeout(HOLD_BOUND, released).await;
     let release = move || network.upgrade()?.release_packet(number);
     if let Ok(Some(fate)) = tasks::blocking(release).await {
-        // Whoever does not wait for the packet any more does not miss it.
+        // The receiver may be gone, in which case the fate is not needed.
         let _ = tell.send(fate);
     }
 }

@@ -1,5 +1,7 @@
-//! Faults that wait for an event: its node is kept at it where it has a gate; what nobody tells us
-//! is looked for.
+//! Event triggers for faults.
+//!
+//! A node that has a gate is held at the event until the fault is injected. Events that nodes do
+//! not report are detected by polling.
 
 mod crash_points;
 pub(crate) mod gate;
@@ -23,29 +25,29 @@ use super::targets::Targets;
 use crate::plan::schedule::when::{Seen, When};
 use crate::run::cluster::Cluster;
 
-/// Between two looks at a count of ours: short against an operation.
+/// Poll interval for the operation count; short compared with an operation.
 const COUNT_LOOK: Duration = Duration::from_millis(1);
-/// Between two questions who leads: short against an election, long against an answer.
+/// Poll interval for the leader; short compared with an election, long compared with a query.
 const LEADER_LOOK: Duration = Duration::from_millis(20);
-/// How long a node stays at a crash point, as on a slow disk. Its other threads may acknowledge meanwhile
-/// what is not durable.
+/// Time a node is held at a crash point, simulating a slow disk. Meanwhile its other threads may
+/// acknowledge writes that are not yet durable.
 const LINGER: Duration = Duration::from_millis(40);
 
-/// The event came.
+/// An event that has triggered a fault.
 pub(in crate::run::faults) struct Event {
     what: String,
-    /// When it was seen; of what is looked for, when the last look began that did not show it.
+    /// Time of the event. For a polled event, the start of the last poll that did not show it.
     since: Instant,
-    /// Where it happened, if on a node.
+    /// The node on which the event occurred, if any.
     pub(in crate::run::faults) node: Option<String>,
-    /// Who leads, if that is known.
+    /// The leader at the time of the event, if known.
     pub(in crate::run::faults) leader: Option<String>,
-    /// The node at its gate, or the packet. It goes on when this value does.
+    /// The held node or packet, released when this value is dropped.
     kept: Option<Kept>,
 }
 
 impl Event {
-    /// How it goes into the receipt, now that the fault is applied.
+    /// Returns the trigger's part of the fault's receipt. Call this once the fault is applied.
     pub(in crate::run::faults) fn receipt(&self) -> Triggered {
         Triggered {
             event: self.what.clone(),
@@ -56,23 +58,23 @@ impl Event {
         }
     }
 
-    /// Lets a node that was kept at it go on before the fault is injected.
+    /// Releases a held node before the fault is injected. A held packet stays held.
     pub(in crate::run::faults) fn free_node(&mut self) {
         self.kept.take_if(|kept| kept.packet.is_none());
     }
 
-    /// Lets whoever was kept at it go on; says what became of the packet, if it was one.
+    /// Releases the held node or packet. Returns the packet's fate, if it was a packet.
     pub(in crate::run::faults) async fn let_go(self) -> Option<Released> {
         self.kept?.let_go().await
     }
 }
 
-/// Waits for the events that let faults loose.
+/// Waits for the events that trigger faults.
 pub(in crate::run::faults) struct Triggers {
     cluster: Arc<Cluster>,
-    /// How much clients have done.
+    /// Client activity, for counting completed operations.
     activity: Arc<Activity>,
-    /// What nodes and packets are about to do.
+    /// Source of node, disk and packet events.
     watch: Arc<Watch>,
     targets: Arc<Targets>,
 }
@@ -92,10 +94,10 @@ impl Triggers {
         }
     }
 
-    /// Waits for an event until `deadline`.
+    /// Waits for the event that `when` describes, until `deadline`.
     ///
     /// # Errors
-    /// What became of the event instead of its coming.
+    /// The reason why the event did not occur.
     pub(in crate::run::faults) async fn wait_for(
         &self,
         when: &When,
@@ -144,7 +146,7 @@ impl Triggers {
         event.map(|event| Event { what: what(&event), ..event }).ok_or("did not occur in time")
     }
 
-    /// Says that a fault is about to be injected: it may begin a phase for crashes that wait.
+    /// Notes that `fault` is about to be injected. A membership fault starts a crash point phase.
     pub(in crate::run::faults) fn announce(&self, fault: &Fault) {
         let changes_members =
             |need: &Capability| matches!(need, Capability::Membership | Capability::Grow);
@@ -153,7 +155,7 @@ impl Triggers {
         }
     }
 
-    /// Keeps known who leads, of programs that do not tell by themselves.
+    /// Polls the leader forever, for systems whose traces do not report it.
     async fn tell_who_leads(&self) -> Infallible {
         loop {
             let leader = self.targets.ask_roles(Asks::LEADER, &BTreeSet::new()).await.leader;
@@ -185,8 +187,7 @@ impl Triggers {
         Some(Event { what: String::new(), since, node: None, leader: None, kept: None })
     }
 
-    /// Another node than before says that it leads. Whoever leads when the waiting begins was
-    /// elected before.
+    /// Polls until the `nth` matching change of leader. The first leader observed does not count.
     async fn look_for_leader(&self, when: &When, deadline: Instant) -> Option<Event> {
         let mut known: Option<String> = None;
         let mut n_elected = 0;

@@ -1,4 +1,4 @@
-//! The events of a run that is over: what its nodes told, and when.
+//! Reads the trigger events of a finished run from its node traces.
 
 use std::fs;
 
@@ -11,10 +11,10 @@ use crate::codec;
 use crate::plan::schedule::when::Seen;
 use crate::results::RunFolder;
 
-/// What each node told: the time in nanoseconds on the history's axis, and the event.
+/// Each node's events, with times in nanoseconds on the history's clock.
 pub(crate) type Past = LiteMap<String, Vec<(u64, Seen)>>;
 
-/// Reads the traces of a run. A node without one has no events.
+/// Reads the events in a run's traces. Nodes without a trace or without events are omitted.
 pub(crate) fn of(folder: &RunFolder, history: &History) -> Past {
     let Some(header) = &history.header else { return Past::new() };
     let nodes = header.nodes.iter().chain(&header.spares);
@@ -29,7 +29,7 @@ fn read(trace: &str, origin_ns: u64) -> Vec<(u64, Seen)> {
     #[derive(Deserialize)]
     struct Line {
         mono_ns: u64,
-        /// By how much the node's clock is ahead; its first line says it.
+        /// Offset of the node's monotonic clock, given in the node's first line.
         mono_offset_ns: Option<u64>,
     }
     let (mut events, mut ahead_ns) = (Vec::new(), 0);

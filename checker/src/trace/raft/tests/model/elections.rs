@@ -1,4 +1,4 @@
-//! Terms, votes and who leads.
+//! Terms, votes and leader election in the simulated Raft cluster.
 
 use super::*;
 

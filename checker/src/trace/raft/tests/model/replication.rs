@@ -1,9 +1,9 @@
-//! The log: commands, fsyncs, entries on their way, and what is committed.
+//! Log replication in the simulated Raft cluster: client requests, fsyncs and commits.
 
 use super::*;
 
 impl World {
-    /// The leader appends an entry of its own.
+    /// Appends a new entry to the leader's log and returns its index.
     pub(super) fn push(&mut self, place: usize, command: String) -> u64 {
         let node = &mut self.nodes[place];
         let item = Item { term: node.term, command };

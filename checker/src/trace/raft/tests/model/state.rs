@@ -1,4 +1,5 @@
-//! What is made of the log: applied commands, reads, snapshots, changes of the members.
+//! The state machine of the simulated Raft cluster: applying commands, reads, snapshots and
+//! membership changes.
 
 use super::*;
 
